@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::process::capture;
@@ -30,7 +29,7 @@ pub fn run() -> Result<()> {
     fs::copy(&program[0], folder.join(&name))?;
     fs::write(
         folder.join(&parts),
-        serde_json::to_string_pretty(&bill_of_materials(&store)?)? + "\n",
+        serde_json::to_string_pretty(&bill_of_materials()?)? + "\n",
     )?;
     let sum = |file: &String| -> Result<String> {
         let digest = Sha256::digest(fs::read(folder.join(file))?);
@@ -43,9 +42,8 @@ pub fn run() -> Result<()> {
 }
 
 /// Every crate that is compiled in, in the words of `CycloneDX` 1.5.
-fn bill_of_materials(store: &Store) -> Result<Value> {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.current_dir(store.checkout());
+fn bill_of_materials() -> Result<Value> {
+    let mut cargo = crate::cargo::cargo();
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     cargo.args([
         "metadata",

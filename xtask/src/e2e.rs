@@ -70,9 +70,8 @@ fn test(arguments: &Arguments, cluster: &Layout) -> Result<()> {
 
 /// cargo, whose tests find the cluster.
 fn cargo(cluster: &Layout) -> Result<Command> {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut cargo = crate::cargo::cargo();
     cargo
-        .current_dir(checkout())
         .envs(cluster.environment())
         .env("BACKLOT_KUBECONFIG", cluster.kubeconfig())
         .env(CLUSTER, &cluster.name)

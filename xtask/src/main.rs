@@ -1,6 +1,7 @@
 //! Developer commands of Backlot: the local cluster, images, generated files, benchmarks, the demo.
 
 mod bench;
+mod cargo;
 mod demo;
 mod dist;
 mod e2e;

@@ -90,7 +90,7 @@ fn workspace_of_one(root: &Path, copy: &Path) -> Result<()> {
 /// What the tests say that are quick to fail.
 fn test(copy: &Path, arguments: &[&str]) -> Result<Output> {
     let tests = ["--lib", "--test", "rules", "--test", "simulation"];
-    let output = Command::new(env!("CARGO"))
+    let output = crate::cargo::cargo()
         .args(["test", "--quiet"])
         .args(tests)
         .args(arguments)

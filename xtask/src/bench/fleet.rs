@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
+use backlot_dev_cluster::ControlPlaneParts;
 use backlot_dev_cluster::process::passed_through;
-use backlot_dev_cluster::{ControlPlaneParts, checkout};
 use clap::{Args, value_parser};
 use serde_json::Value;
 
@@ -74,12 +74,13 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 /// Builds the operator as it is released, and the program that measures it; answers their folder.
 fn build() -> Result<PathBuf> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build
-        .current_dir(checkout())
-        .args(["build", "--release", "--locked"])
-        .args(["--bin", "backlot-operator", "--bin", "backlot-fleet"]);
+    let mut build = crate::cargo::cargo();
+    build.args(["build", "--release", "--locked"]).args([
+        "--bin",
+        "backlot-operator",
+        "--bin",
+        "backlot-fleet",
+    ]);
     passed_through(&mut build)?;
     // This program is target/PROFILE/xtask.
     let own = std::env::current_exe()?;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 
 use super::process;
 use super::store::Store;
+use crate::cargo::cargo;
 
 /// Builds `names` and returns the files, in the same order.
 pub fn build(store: &Store, names: &[String]) -> Result<Vec<PathBuf>> {
@@ -30,10 +31,8 @@ pub fn build_with(
     // A folder of its own: other flags in the shared one would rebuild everything at each change
     // between them.
     let target = store.checkout().join("target/static");
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo
-        .current_dir(store.checkout())
-        .env("RUSTFLAGS", "-C target-feature=+crt-static");
+    let mut cargo = cargo();
+    cargo.env("RUSTFLAGS", "-C target-feature=+crt-static");
     cargo
         .args([
             "build",

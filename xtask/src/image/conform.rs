@@ -13,6 +13,7 @@ use super::engine::Engine;
 use super::process;
 use super::store::Store;
 use super::{binaries, packages, source, types};
+use crate::cargo::cargo;
 
 /// Checks that fit the time of `make test`, on images that its end-to-end tests run as well.
 const QUICK: &str = "founds-although-killed-midway,joins-although-killed-midway,another-member-leads,\
@@ -31,10 +32,8 @@ impl Kit {
         let [agent] = &binaries::build(store, &["backlot-agent".to_owned()])?[..] else {
             bail!("no agent was built")
         };
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo
-            .current_dir(store.checkout())
-            .args(["build", "--quiet", "--locked", "--bin", "backlot"]);
+        let mut cargo = cargo();
+        cargo.args(["build", "--quiet", "--locked", "--bin", "backlot"]);
         process::passed_through(&mut cargo)?;
         let program = std::env::current_exe()?.with_file_name("backlot");
         Ok(Self {
