@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo test -p backlot-election --test simulation                        # ten thousand lives
-//! ELECTION_SEEDS=1000000 cargo test --release -p backlot-election --test simulation
+//! ELECTION_SEEDS=1000000 cargo test --profile soak -p backlot-election --test simulation
 //! ELECTION_FIRST=1000000 …                                                # others than the first
 //! ELECTION_SEED=17 cargo test -p backlot-election --test simulation -- --nocapture   # one, told step by step
 //! ```

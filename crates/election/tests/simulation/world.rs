@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use backlot_election::{
     Durability, Effects, Input, MemberId, Message, Millis, Order, Participant, Stored, View,
 };
+use slab::Slab;
 
 use crate::chance::Chance;
 use crate::database::{Database, Mode};
@@ -109,9 +110,9 @@ pub struct World {
     pub cut: BTreeSet<(usize, usize)>,
     pub view: View,
     pub laws: Laws,
-    events: BinaryHeap<Reverse<(Millis, u64)>>,
-    /// By number; the heap holds their order.
-    pending: std::collections::HashMap<u64, Event>,
+    /// Time, number, and place in `pending`.
+    events: BinaryHeap<Reverse<(Millis, u64, usize)>>,
+    pending: Slab<Event>,
     counted: u64,
     pub writes: u64,
     told: bool,
@@ -172,7 +173,7 @@ impl World {
             view,
             laws: Laws::default(),
             events: BinaryHeap::new(),
-            pending: std::collections::HashMap::new(),
+            pending: Slab::new(),
             counted: 0,
             writes: 0,
             told,
@@ -194,15 +195,16 @@ impl World {
 
     pub fn after(&mut self, pause: Millis, event: Event) {
         self.counted += 1;
-        self.pending.insert(self.counted, event);
-        self.events.push(Reverse((self.now + pause, self.counted)));
+        let place = self.pending.insert(event);
+        self.events
+            .push(Reverse((self.now + pause, self.counted, place)));
     }
 
     /// Runs until all faults are over and everything is well again.
     pub fn live(mut self) -> Life {
-        while let Some(Reverse((at, number))) = self.events.pop() {
+        while let Some(Reverse((at, _, place))) = self.events.pop() {
             self.now = at;
-            let event = self.pending.remove(&number).unwrap();
+            let event = self.pending.remove(place);
             self.happen(event);
             self.laws.check(self.now, &self.members);
             if self.now > FAULTS_UNTIL && self.laws.all_is_well(self.now, &self.members, &self.view)
