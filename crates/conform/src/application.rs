@@ -19,6 +19,18 @@ use crate::world::NAMESPACE;
 /// Longest time of a call of the workload.
 const WORKLOAD: Duration = Duration::from_mins(5);
 
+/// A server said that it lacks records that were acknowledged; no second try excuses that.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} acknowledged records are missing")]
+pub struct Lost(u64);
+
+/// The number that a workload printed as `missing`, somewhere in `text`.
+fn missing_in(text: &str) -> Option<u64> {
+    let (counts, _) = text.split_once('{')?.1.split_once('}')?;
+    let counts: Value = serde_json::from_str(&format!("{{{counts}}}")).ok()?;
+    counts["missing"].as_u64()
+}
+
 impl Kit {
     /// Writes the records up to `records` through these members; an error unless all are
     /// acknowledged.
@@ -30,8 +42,13 @@ impl Kit {
         Ok(())
     }
 
-    /// Writes some records more.
+    /// Writes some records more. A workload begins at the first, and would bring back what was lost: so all are
+    /// looked for before that, as soon as somebody takes writes.
     pub fn write_more(&mut self) -> Result<()> {
+        let hosts = self.hosts(&self.bound_members());
+        self.workload("write", 1, &hosts, &self.password()?, WORKLOAD)
+            .context("writing failed")?;
+        self.verify()?;
         self.write(self.records + 20)
     }
 
@@ -50,17 +67,7 @@ impl Kit {
             &self.password()?,
             limit,
         );
-        let text = match &said {
-            Ok(text) => text.clone(),
-            Err(error) => error.to_string(),
-        };
-        let counts = text
-            .split('{')
-            .nth(1)
-            .and_then(|rest| rest.split('}').next());
-        let counts: Option<Value> =
-            counts.and_then(|counts| serde_json::from_str(&format!("{{{counts}}}")).ok());
-        Ok(counts.and_then(|counts| counts["missing"].as_u64()))
+        Ok(missing_in(&said.unwrap_or_else(|error| error.to_string())))
     }
 
     /// As [`Kit::verify`], through these members only.
@@ -68,7 +75,10 @@ impl Kit {
         let hosts = self.hosts(members);
         self.workload("verify", self.records, &hosts, &self.password()?, WORKLOAD)
             .map(drop)
-            .context("acknowledged records are missing")
+            .map_err(|error| match missing_in(&error.to_string()) {
+                Some(missing @ 1..) => error.context(Lost(missing)),
+                _ => error.context("acknowledged records cannot be read"),
+            })
     }
 
     /// Runs the image's workload in a container of its own.

@@ -157,11 +157,14 @@ impl Results {
 
     fn junit(&self) -> String {
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-        let skipped = self.count(Verdict::NotClaimed) + self.count(Verdict::NotTested);
+        let (skipped, errors) = (
+            self.count(Verdict::NotClaimed),
+            self.count(Verdict::NotTested),
+        );
         let _ = writeln!(
             text,
             "<testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" skipped=\"{skipped}\" \
-             time=\"{:.1}\">",
+             errors=\"{errors}\" time=\"{:.1}\">",
             escape(&format!("{} {}", self.engine, self.version)),
             self.outcomes.len(),
             self.count(Verdict::Failed),
@@ -177,7 +180,8 @@ impl Results {
             let _ = match one.verdict {
                 Verdict::Passed => writeln!(text, "/>"),
                 Verdict::Failed => writeln!(text, "><failure message=\"{reason}\"/></testcase>"),
-                Verdict::NotClaimed | Verdict::NotTested => {
+                Verdict::NotTested => writeln!(text, "><error message=\"{reason}\"/></testcase>"),
+                Verdict::NotClaimed => {
                     writeln!(text, "><skipped message=\"{reason}\"/></testcase>")
                 }
             };
@@ -286,11 +290,16 @@ mod tests {
         let written = results(vec![
             outcome(0, Verdict::Passed),
             outcome(1, Verdict::Failed),
+            outcome(1, Verdict::NotTested),
         ]);
         written.write(folder.path()).unwrap();
         let read = std::fs::read(folder.path().join("results.json")).unwrap();
         assert_eq!(serde_json::from_slice::<Results>(&read).unwrap(), written);
         let xml = std::fs::read_to_string(folder.path().join("junit.xml")).unwrap();
+        assert!(
+            xml.contains("errors=\"1\"") && xml.contains("<error "),
+            "{xml}"
+        );
         assert!(
             xml.contains("failure message=\"a&lt;b &amp; &quot;c&quot;\""),
             "{xml}"

@@ -119,6 +119,8 @@ fn note(
     let is_good = outcome.is_ok();
     let verdict = if is_good {
         Verdict::Passed
+    } else if is_interrupted() {
+        Verdict::NotTested
     } else {
         Verdict::Failed
     };

@@ -114,6 +114,7 @@ const TRIALS: &[Trial] = &[
     by_itself("live-by-restart", "live-setting-restarts-nothing"),
     by_itself("keeps-in-memory", "other-settings-by-restart"),
     by_itself("starts-not-with-nonsense", "serves-with-every-setting"),
+    by_itself("keeps-in-memory", "serves-with-every-setting"),
     by_itself("keeps-settings", "serves-with-every-setting"),
     by_itself("keeps-in-memory", "crash-loses-nothing"),
     by_lines(

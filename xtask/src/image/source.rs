@@ -134,10 +134,10 @@ impl Source {
         Path::new(if self.is_stand_in { STAND_IN } else { "" }).join("Containerfile")
     }
 
-    /// Hash of the folder's own files, the same on every machine.
+    /// Hash of the folder's own files, also those of a stand-in; the same on every machine.
     pub fn fingerprint(&self) -> Result<String> {
         let mut hash = Sha256::new();
-        for file in self.files()? {
+        for file in self.for_tests().files()? {
             hash_file(&mut hash, &self.folder.join(&file), &file)?;
         }
         Ok(format!("{:x}", hash.finalize())[..16].to_owned())

@@ -27,9 +27,11 @@ fn kept(source: &Source) -> PathBuf {
 /// Keeps the results of a run; those of chosen checks complete the ones of a whole run.
 pub fn keep(source: &Source, mut results: Value) -> Result<()> {
     let path = kept(source);
+    let before = fs::read(&path).map_or(Ok(Value::Null), |read| serde_json::from_slice(&read))?;
     if !results["only"].is_null() {
-        let whole = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        results = completed(serde_json::from_slice(&whole)?, &results)?;
+        results = completed(before, &results)?;
+    } else if before["source"] == results["source"] {
+        results["outcomes"] = completed(before, &results)?["outcomes"].take();
     }
     fs::write(&path, serde_json::to_string_pretty(&results)? + "\n")
         .with_context(|| format!("cannot write {}", path.display()))

@@ -90,7 +90,6 @@ pub fn shrink_with_kills(kit: &mut Kit) -> Result<()> {
     if let Some(killer) = killer {
         killer.has_killed()?;
     }
-    kit.verify()?;
     kit.write_more()?;
     kit.resize(three(&kit.claims))?;
     kit.verify()

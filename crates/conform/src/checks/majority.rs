@@ -17,31 +17,36 @@ const REFUSAL: Duration = Duration::from_mins(1);
 
 /// Two of three are away: the third says so and acknowledges nothing.
 pub fn no_majority(kit: &mut Kit) -> Result<()> {
-    let members = leader_first(kit);
-    let (first, others) = members.split_first().context("there is no member")?;
-    kit.hold_down(others)?;
-    serves_not_alone(kit, first)
+    serves_not_alone(kit, Kit::hold_down)
 }
 
 /// The same when they were stopped one after the other: some engines no longer count who said goodbye.
 pub fn no_majority_after_stops(kit: &mut Kit) -> Result<()> {
-    let members = leader_first(kit);
-    let (first, others) = members.split_first().context("there is no member")?;
-    others
-        .iter()
-        .try_for_each(|member| kit.hold_stopped(member))?;
-    serves_not_alone(kit, first)
+    serves_not_alone(kit, |kit, others| {
+        others
+            .iter()
+            .try_for_each(|member| kit.hold_stopped(member))
+    })
 }
 
-fn serves_not_alone(kit: &Kit, first: &String) -> Result<()> {
+fn serves_not_alone(kit: &mut Kit, take_away: fn(&Kit, &[String]) -> Result<()>) -> Result<()> {
+    let members = leader_first(kit);
+    let (first, others) = members.split_first().context("there is no member")?;
+    let hosts = kit.hosts(std::slice::from_ref(first));
+    // One new record, so that no acknowledgement hides in a failure.
+    let write =
+        |kit: &Kit| kit.workload("write", kit.records + 1, &hosts, &kit.password()?, REFUSAL);
+    // The same call with a majority, so that its failure means something.
+    write(kit).with_context(|| format!("through {first}, while all are there"))?;
+    kit.records += 1;
+    take_away(kit, others)?;
+    let written = write(kit);
     let told = kit.wait("`health` says noQuorum, or not ready", REFUSAL, || {
         let answer = kit.call(first, Verb::Health, &[])?;
         let output = answer.result.output.unwrap_or_default();
         let is_said = output["cluster"] == "noQuorum" || output["ready"] == false;
         Ok((answer.exit == Exit::Done && is_said).then_some(()))
     });
-    let hosts = kit.hosts(std::slice::from_ref(first));
-    let written = kit.workload("write", kit.records + 5, &hosts, &kit.password()?, REFUSAL);
     kit.release();
     told?;
     ensure!(

@@ -349,7 +349,7 @@ pub fn fenced(kit: &mut Kit) -> Result<()> {
             .unwrap_or_default();
         Ok(since.lines().any(is_promotion).then_some(()))
     });
-    promoted.context("the engine took writes after a start without having been promoted")
+    promoted.context("the engine leads after a start, and no `promote` was seen")
 }
 
 /// A stop takes no longer than the manifest says, and needs no SIGKILL.

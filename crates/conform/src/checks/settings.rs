@@ -8,8 +8,10 @@ use backlot_standard::verb::Verb;
 use serde_json::Value;
 
 use super::member::until_done;
+use crate::application::Lost;
 use crate::claims::Claims;
 use crate::kit::Kit;
+use crate::report::say;
 
 /// Settings with their values, as a user would write them.
 type Settings = [(String, String)];
@@ -80,27 +82,48 @@ fn ends(setting: &Setting) -> [Option<String>; 2] {
 /// Tries all at once, as each restart takes time; parts of them where that is refused or ends the service, down to
 /// the one that is to blame. What only together is too much is no fault of the manifest.
 fn serves_with(kit: &mut Kit, settings: &Settings) -> Result<()> {
-    let outcome = set(kit, settings).and_then(|answer| {
+    let outcome = set(kit, settings).and_then(|mut answer| {
         // What is taken while an engine runs may keep it from starting, and so may what it refused.
         if answer == Answer::Taken || matches!(settings, [(_, value)] if value == NONSENSE) {
             restart(kit)?;
-            set(kit, settings)?;
+            if let refused @ Answer::Refused(_) = set(kit, settings)? {
+                answer = refused;
+            }
         }
-        kit.write_more()?;
-        kit.verify()?;
+        if kit.claims.has_workload {
+            kit.write_more()?;
+            kit.verify()?;
+        }
         Ok(answer)
     });
     match (outcome, settings) {
         (Ok(Answer::Taken), _) => Ok(()),
-        // What was refused is still told for a moment.
-        (Ok(Answer::Refused(_)), [] | [_]) => set(kit, &[]).map(drop),
-        (Err(error), [(key, value)]) => {
-            Err(error).with_context(|| format!("{key}: {value}, which the manifest allows"))
+        (Ok(Answer::Refused(_)), [] | [_]) => {
+            say(&format!(
+                "      refused, and serves on: {}",
+                listed(settings)
+            ));
+            // What was refused is still told for a moment.
+            set(kit, &[]).map(drop)
         }
-        (Err(error), []) => Err(error),
+        (Err(error), _) if settings.len() < 2 || error.is::<Lost>() => {
+            Err(error).with_context(|| format!("{}, which the manifest allows", listed(settings)))
+        }
         (Ok(Answer::Refused(words)), more) => serves_with_parts(kit, more, &words),
-        (Err(_), more) => serves_with_parts(kit, more, ""),
+        (Err(error), more) => {
+            say(&format!(
+                "      too much at once, so tried in parts: {error:#}"
+            ));
+            serves_with_parts(kit, more, "")
+        }
     }
+}
+
+fn listed(settings: &Settings) -> String {
+    let pairs = settings
+        .iter()
+        .map(|(key, value)| format!("{key}: {value}"));
+    pairs.collect::<Vec<_>>().join(", ")
 }
 
 /// Tries those that a refusal names apart from the others; where that parts nothing, halves.
@@ -134,11 +157,7 @@ fn set(kit: &Kit, settings: &Settings) -> Result<Answer> {
         .map(|(key, value)| (key.clone(), value.as_str().into()))
         .collect();
     kit.edit(|database| database.spec.config.clone_from(&config))?;
-    let names: Vec<_> = settings
-        .iter()
-        .map(|(key, value)| format!("{key}: {value}"))
-        .collect();
-    let what = format!("an answer to the settings [{}]", names.join(", "));
+    let what = format!("an answer to the settings [{}]", listed(settings));
     kit.wait(&what, kit.patience, || {
         let database = kit.database()?;
         let conditions = database.status.map(|status| status.conditions);
