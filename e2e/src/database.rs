@@ -267,6 +267,7 @@ impl Database {
                     echo $(date +%s%3N) $record >>/tmp/written
                     record=$((record + 1))
                 fi
+                sleep 0.02
             done' >/tmp/writer; setsid sh /tmp/writer >/dev/null 2>&1 &"
         );
         let name = self.client_name();

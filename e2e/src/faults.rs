@@ -1,4 +1,4 @@
-//! What tests and benchmarks do to members. Each fault fails unless it is seen to have happened.
+//! What tests and benchmarks do to members. Each fails unless the restart, the full volume or the drain was seen.
 
 use anyhow::{Context as _, Result, ensure};
 

@@ -1,6 +1,7 @@
 //! Nobody is called: whatever happens to members and their nodes, the database is whole again by itself,
 //! with every record that was confirmed. No type has a special case.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,18 +17,20 @@ fn members_heal_by_themselves() -> Result<()> {
             return Ok(());
         };
         let database = Database::in_use(&scene, "db", &profile, 50)?;
-        let mut written = 50;
+        let records = Records {
+            database: &database,
+            last: Cell::new(50),
+        };
         let can_happen = |what: &str| what != DAMAGE || profile.damage.is_some();
         for (what, misfortune) in MISFORTUNES.iter().filter(|it| can_happen(it.0)) {
             let start = Instant::now();
             let heal = || {
-                misfortune(&scene, &database)?;
+                misfortune(&scene, &database, &records)?;
                 database.wait_ready(profile.members)?;
-                database.verify(1, written)?;
-                database.write(written + 1, written + 10)
+                records.verify()?;
+                records.write_more()
             };
             heal().with_context(|| format!("{what}\n{}", database.story()))?;
-            written += 10;
             println!(
                 "{:<12} {:>6.1} s  until all was well after {what}",
                 profile.class,
@@ -39,7 +42,24 @@ fn members_heal_by_themselves() -> Result<()> {
     Ok(())
 }
 
-type Misfortune = fn(&Scene, &Database) -> Result<()>;
+/// What was confirmed. No record is written twice: that would bring back one that was lost.
+struct Records<'a> {
+    database: &'a Database,
+    last: Cell<u32>,
+}
+
+impl Records<'_> {
+    fn write_more(&self) -> Result<()> {
+        let last = self.last.replace(self.last.get() + 10);
+        self.database.write(last + 1, last + 10)
+    }
+
+    fn verify(&self) -> Result<()> {
+        self.database.verify(1, self.last.get())
+    }
+}
+
+type Misfortune = fn(&Scene, &Database, &Records) -> Result<()>;
 
 const DAMAGE: &str = "a member's data was damaged";
 
@@ -65,40 +85,40 @@ const MISFORTUNES: &[(&str, Misfortune)] = &[
 ];
 
 /// The engine and all its processes stop, as they do when storage does not answer.
-fn hang(_: &Scene, database: &Database) -> Result<()> {
+fn hang(_: &Scene, database: &Database, _: &Records) -> Result<()> {
     restart_by(database, &victim(database)?, "kill -STOP $engine")
 }
 
-fn kill(_: &Scene, database: &Database) -> Result<()> {
+fn kill(_: &Scene, database: &Database, _: &Records) -> Result<()> {
     restart_by(database, &victim(database)?, "kill -KILL $engine")
 }
 
-/// The kernel kills the largest process, or the whole container.
-fn fill_memory(_: &Scene, database: &Database) -> Result<()> {
-    let filled = shell(database, &victim(database)?, "tail /dev/zero");
-    ensure!(filled.is_err(), "a member's memory has no end");
-    Ok(())
+/// The kernel kills the engine, or the whole container.
+fn fill_memory(_: &Scene, database: &Database, _: &Records) -> Result<()> {
+    // Else it would choose `tail`.
+    let act = "for one in $engine; do echo 1000 >/proc/$one/oom_score_adj; done; tail /dev/zero";
+    restart_by(database, &victim(database)?, act)
 }
 
 /// The damaged data is set aside, and the member gets a new copy.
-fn damage(_: &Scene, database: &Database) -> Result<()> {
+fn damage(_: &Scene, database: &Database, _: &Records) -> Result<()> {
     let damage = database.profile.damage.as_deref().context("no damage")?;
     let act = format!("{damage} && kill -KILL $engine");
     restart_by(database, &victim(database)?, &act)
 }
 
 /// Others go on, and the full one comes back when it has room.
-fn fill_volume(_: &Scene, database: &Database) -> Result<()> {
+fn fill_volume(_: &Scene, database: &Database, records: &Records) -> Result<()> {
     let victim = victim(database)?;
     let ballast = fill(database, &victim)?;
     let go_on = || {
         for _ in 0..3 {
             if !database.profile.full_stops_writes {
-                database.write(1, 50)?;
+                records.write_more()?;
             }
             std::thread::sleep(Duration::from_secs(15));
         }
-        database.verify(1, 50)
+        records.verify()
     };
     let outcome = go_on();
     shell(database, &victim, &format!("rm {ballast}"))?;
@@ -106,18 +126,18 @@ fn fill_volume(_: &Scene, database: &Database) -> Result<()> {
 }
 
 /// A drain ends by itself, also that of the leader's node.
-fn drain(scene: &Scene, database: &Database) -> Result<()> {
+fn drain(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     faults::drain(&database.kubectl, &node)
 }
 
 /// The others take writes meanwhile.
-fn cut_off(scene: &Scene, database: &Database) -> Result<()> {
+fn cut_off(scene: &Scene, database: &Database, records: &Records) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     scene.partition(&node)?;
-    let outcome = database.write(1, 10);
+    let outcome = records.write_more();
     std::thread::sleep(Duration::from_mins(1));
     scene.heal(&node)?;
     outcome
@@ -125,7 +145,7 @@ fn cut_off(scene: &Scene, database: &Database) -> Result<()> {
 
 /// The machine burns down with its disk, and its Node object is deleted. Where others may lack what the member
 /// had, that is said, and nothing is done until the node is back.
-fn lose_node(scene: &Scene, database: &Database) -> Result<()> {
+fn lose_node(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
     let victim = victim(database)?;
     let node = database.node_of(&victim)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
@@ -155,7 +175,7 @@ fn victim(database: &Database) -> Result<String> {
     database.leader()?.or(last).context("no members")
 }
 
-fn lose_all_power(scene: &Scene, database: &Database) -> Result<()> {
+fn lose_all_power(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
     let names = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
     let nodes = database.kubectl.run(&names)?;
     ensure!(!nodes.trim().is_empty(), "no nodes");
@@ -173,7 +193,7 @@ fn lose_all_power(scene: &Scene, database: &Database) -> Result<()> {
 }
 
 /// Writes go on before the operator is back: applications find a new leader among the members.
-fn lose_pod_without_operator(_: &Scene, database: &Database) -> Result<()> {
+fn lose_pod_without_operator(_: &Scene, database: &Database, records: &Records) -> Result<()> {
     let leader = database.leader()?;
     let victim = victim(database)?;
     let operator = Kubectl::new("backlot-system");
@@ -185,7 +205,7 @@ fn lose_pod_without_operator(_: &Scene, database: &Database) -> Result<()> {
         })?;
         let delete = ["delete", "pod", &victim, "--grace-period=0", "--force"];
         database.kubectl.run(&delete)?;
-        database.write(1, 10)
+        records.write_more()
     };
     let outcome = lose();
     operator.run(&["scale", "deployment/backlot-operator", "--replicas=2"])?;
@@ -200,10 +220,10 @@ fn lose_pod_without_operator(_: &Scene, database: &Database) -> Result<()> {
 }
 
 /// Writes go on although nobody can ask Kubernetes for anything.
-fn lose_node_without_api(scene: &Scene, database: &Database) -> Result<()> {
+fn lose_node_without_api(scene: &Scene, database: &Database, records: &Records) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
-    database.start_writing(1)?;
+    database.start_writing(records.last.get() + 1)?;
     let mut end = Duration::ZERO;
     scene.without_api_server(|| {
         scene.kill_node(&node)?;
@@ -216,7 +236,11 @@ fn lose_node_without_api(scene: &Scene, database: &Database) -> Result<()> {
     });
     scene.restore_node(&node)?;
     let late = u64::try_from(end.as_millis())? - 10_000;
-    let went_on = written?
+    let written = written?;
+    if let Some((_, record)) = written.last() {
+        records.last.set(*record);
+    }
+    let went_on = written
         .iter()
         .any(|(time, _)| (late..late + 10_000).contains(time));
     ensure!(went_on, "nobody took writes while the API server was away");

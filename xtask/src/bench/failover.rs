@@ -1,5 +1,6 @@
 //! `cargo xtask bench failover`: how long nobody takes writes when a leader is lost, with real engines on
-//! the local cluster. An application writes one record after the other, each over a connection of its own.
+//! the local cluster. An application writes one record after the other, each over a connection of its own,
+//! with 20 ms between two tries.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -33,7 +34,7 @@ const NAMESPACE: &str = "failover";
 /// Time in which writes must go on.
 const LIMIT: Duration = Duration::from_mins(2);
 /// Records that are written between two faults, at least.
-const BETWEEN: usize = 50;
+const BETWEEN: usize = 20;
 
 /// What one fault cost.
 pub struct Round {
@@ -41,6 +42,8 @@ pub struct Round {
     pub gap: Duration,
     /// From the fault until the Database is Ready with all members; it is not looked at in the first five seconds.
     until_well: Duration,
+    /// Whether another member leads afterwards; else the same one came back in time.
+    has_moved: bool,
     /// The last record that was confirmed.
     pub last_record: u32,
 }
@@ -112,7 +115,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let kubectl = kubectl(&cluster, NAMESPACE);
     kubectl.make_namespace()?;
     println!(
-        "| Type | The leader's | Rounds | Seconds without writes: least, median, most | Until all is well |\n|---|---|---|---|---|"
+        "| Type | The leader's | Rounds | With another leader | Seconds without writes: least, median, most | Until all is well |\n|---|---|---|---|---|---|"
     );
     for profile in arguments.install.types.profiles()? {
         measure(arguments, &kubectl, &profile)?;
@@ -142,8 +145,9 @@ fn measure(arguments: &Arguments, kubectl: &Kubectl, profile: &Profile) -> Resul
         }
         let gaps = spread(rounds.iter().map(|round| round.gap).collect());
         let well = spread(rounds.iter().map(|round| round.until_well).collect());
+        let moved = rounds.iter().filter(|round| round.has_moved).count();
         let (class, rounds) = (&profile.class, rounds.len());
-        println!("| {class} | {name} | {rounds} | {gaps} | {well} |");
+        println!("| {class} | {name} | {rounds} | {moved} | {gaps} | {well} |");
     }
     database.verify(1, next - 1)?;
     println!(
@@ -181,12 +185,12 @@ fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) ->
             Ok((written.len() >= more).then_some(written))
         })
     };
-    let before = written(BETWEEN)?.len();
+    written(BETWEEN)?;
     let start = now_ms()?;
     cause(cluster, database, fault, &leader, &node)?;
     // A leader that did not notice yet goes on for a moment.
     sleep(Duration::from_secs(5));
-    written(before + BETWEEN)?;
+    written(database.written()?.len() + 1)?;
     match fault {
         Fault::Node(_, undo) => of_cluster(cluster, &[undo, &node])?,
         Fault::Unwatched => of_cluster(cluster, &["restore-node", &node])?,
@@ -204,6 +208,7 @@ fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) ->
     Ok(Round {
         gap: Duration::from_millis(longest),
         until_well,
+        has_moved: database.leader()? != Some(leader),
         last_record: last,
     })
 }
@@ -255,9 +260,10 @@ fn cause(
             }
             sleep(Duration::from_mins(1));
             let now = database.leader()?;
-            if now.as_deref() != Some(leader) {
-                println!("{leader} no longer leads, but {now:?}");
-            }
+            ensure!(
+                now.as_deref() == Some(leader),
+                "{leader} no longer leads, but {now:?}"
+            );
         }
         Fault::Switchover => {
             let name = format!("move-{}", now_ms()?);
