@@ -12,7 +12,7 @@ durability: [{level: Quorum, confirms: flushed}]
 membership: {quorum: true, change: one}
 ports:
   - {name: http, port: 8500, purpose: client}
-  - {name: server, port: 8300, purpose: peer}
+  - {name: server, port: 18300, purpose: peer} # plus the member's ordinal
   - {name: gossip, port: 8301, purpose: peer}
   - {name: gossip-udp, port: 8301, protocol: UDP, purpose: peer}
   - {name: metrics, port: 9107, purpose: metrics}
