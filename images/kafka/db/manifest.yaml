@@ -29,9 +29,9 @@ binding:
   extra:
     bootstrap.servers: "{hosts}"
     security.protocol: SASL_PLAINTEXT
-    sasl.mechanism: PLAIN
+    sasl.mechanism: SCRAM-SHA-512
     sasl.jaas.config: >-
-      org.apache.kafka.common.security.plain.PlainLoginModule
+      org.apache.kafka.common.security.scram.ScramLoginModule
       required username="{username}" password="{password}";
 # A member waits for a majority and reads all logs after a crash before it is up.
 startup: {maxSeconds: 3600}
@@ -45,6 +45,8 @@ config:
     description: "Java's heap, at most the memory less 192Mi. The rest caches files."}
   logLevel: {type: string, enum: [error, warn, info, debug], default: info,
     description: Level of the server's log.}
+  sasl.enabled.mechanisms: {type: string, enum: [SCRAM-SHA-512, "SCRAM-SHA-512,PLAIN"],
+    default: "SCRAM-SHA-512,PLAIN", description: How clients log in. PLAIN shows the password.}
   # Of topics whose creator says nothing else.
   num.partitions: {type: integer, minimum: 1, maximum: 1000, default: 1, example: "2",
     description: Partitions of a new topic.}

@@ -29,8 +29,11 @@ IncrementalAlterConfigs 44 1; resources[kind:b name:s configs[name:s operation:b
 AlterPartitionReassignments 45 0; timeout:i topics[name:s partitions[index:i replicas:I]];
   throttle:i error:h message:s results[name:s results[index:i error:h message:s]];
 ListPartitionReassignments 46 0; timeout:i topics[name:s partitions:I];
-  throttle:i error:h message:s
-  topics[name:s partitions[index:i replicas:I adding:I removing:I]];
+  throttle:i error:h message:s topics[name:s partitions[index:i replicas:I adding:I removing:I]];
+DescribeUserScramCredentials 50 0; users[name:s];
+  throttle:i error:h message:s results[name:s error:h message:s kinds[kind:b rounds:i]];
+AlterUserScramCredentials 51 0; drop[name:s kind:b] set[name:s kind:b rounds:i salt:s salted:s];
+  throttle:i results[name:s error:h message:s];
 DescribeQuorum 55 2; topics[name:s partitions[index:i]];
   error:h message:s topics[name:s partitions[index:i error:h message:s leader:i epoch:i high:q
   voters[id:i dir:u end:q fetched:q caught:q] observers[id:i dir:u end:q fetched:q caught:q]]];
@@ -72,7 +75,8 @@ def encode(kind, value):
         part = kind if isinstance(kind, list) else kind.lower()
         return length(len(value) + 1) + b"".join(encode(part, item) for item in value)
     if kind == "s":
-        return length(len(value.encode()) + 1) + value.encode()
+        data = value if isinstance(value, bytes) else value.encode()
+        return length(len(data) + 1) + data
     if kind == "u":
         return a2b_base64(value.replace("-", "+").replace("_", "/") + "==")
     return pack(">" + kind, value)

@@ -5,7 +5,7 @@ from time import sleep
 
 from kafka import DATA, KEY, Client, Refused, uuid, volume
 from sdk import done, env, holds, later, member_key, members, memory, pending
-from sdk import refuse, report, run, settings, wait_for_room
+from sdk import refuse, report, run, secret, settings, wait_for_room
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
 present = members()
@@ -129,8 +129,7 @@ def render():
         content = "".join(lines) + file.read() % values
 
     cluster = uuid(sha256(env["DB_CLUSTER_UID"].encode()).digest()[:16])
-    if cluster[0] == "-":  # as Kafka's own ids never do
-        cluster = "_" + cluster[1:]
+    cluster = cluster[0].replace("-", "_") + cluster[1:]  # Kafka's own ids never begin with a dash
     mode = "--standalone" if env["DB_FOUNDING"] == "true" else "--no-initial-controllers"
     files = [{"path": "/run/db/server.properties", "content": content}]
     done(output={"argv": ["/db/lib/start", mode, cluster, *java], "files": files})
@@ -304,4 +303,14 @@ def reconfigure():
         sleep(0.1)
 
 
-post_start = reconfigure
+def post_start():
+    """The first broker that misses it gives the cluster the password for SCRAM-SHA-512 (2)."""
+    from hashlib import pbkdf2_hmac
+
+    client, salt = SERVES and Client(seconds=10), os.urandom(24)
+    while client and not client.call("DescribeUserScramCredentials", users=None)["results"]:
+        salted = pbkdf2_hmac("sha512", secret("app").encode(), salt, 4096)
+        user = {"name": "app", "kind": 2, "rounds": 4096, "salt": salt, "salted": salted}
+        client.call("AlterUserScramCredentials", drop=[], set=[user])
+        sleep(0.1)
+    reconfigure()
