@@ -69,6 +69,7 @@ const ENGINES: &[&str] = &[
     "consul",
     "couchbase",
     "elasticsearch",
+    "opensearch",
     "kafka",
     "mongodb",
     "postgres",

@@ -49,7 +49,7 @@ config:
   cluster.max_shards_per_node: {type: integer, apply: live, minimum: 10, maximum: 100000,
     default: 1000, example: "500", description: Copies of shards per member.}
   http.max_content_length: {type: bytes, minimum: 1048576, maximum: 2147483647, default: 100Mi,
-    description: Largest request.}
+    description: Largest request; at most a quarter of the heap.}
   search.allow_expensive_queries: {type: boolean, apply: live, default: true,
     description: "Whether scripts, wildcards, joins and the like are allowed in searches."}
   search.default_allow_partial_results: {type: boolean, apply: live, default: true,

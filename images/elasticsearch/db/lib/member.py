@@ -112,7 +112,7 @@ def render():
     heap = min(settings("restart")["heap"] or usual, room * 4 // 5)
     del given["heap"]
     for key, value in given.items():
-        if value and key.startswith("indices."):
+        if value and key.startswith(("indices.", "http.max_content")):
             given[key] = f"{min(int(value[:-1]), heap // 4)}b"
     java = [f"-Xms{heap >> 10}k", f"-Xmx{heap >> 10}k", f"-XX:MaxDirectMemorySize={heap >> 11}k"]
     small = ["-XX:+UseParallelGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
@@ -129,6 +129,7 @@ def render():
         roles["data"] = "data,ingest,remote_cluster_client"
     given |= {"node.name": env["DB_SELF_ID"], "node.roles": roles.get(env["DB_SELF_COMPONENT"])}
     given |= {"cluster.name": env["DB_ENGINE_NAME"], "node.attr.zone": env["DB_SELF_ZONE"] or None}
+    given["network.publish_host"] = env["DB_SELF_ADDRESS"] or None  # else 127.0.0.1 before IPv6
     if env["DB_FOUNDING"] == "true":  # an empty volume that names masters makes a cluster
         given["cluster.initial_master_nodes"] = env["DB_SELF_ID"]
 

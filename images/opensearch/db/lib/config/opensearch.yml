@@ -1,0 +1,21 @@
+path.data: /data/db
+path.logs: /tmp
+network.host: 0.0.0.0
+http.port: 9200
+transport.port: 9300
+discovery.seed_providers: file
+discovery.initial_state_timeout: 5s
+# A machine that is gone answers nothing, and each of three checks would wait ten seconds.
+cluster.fault_detection.leader_check.timeout: 3s
+cluster.fault_detection.follower_check.timeout: 3s
+# Else a minority shows writes that it takes back later.
+cluster.no_cluster_manager_block: write
+plugins.security:
+  allow_default_init_securityindex: true
+  nodes_dn: [CN=peer]
+  ssl.transport:
+    enforce_hostname_verification: false
+    resolve_hostname: false
+    pemkey_filepath: peer.pem
+    pemcert_filepath: peer.pem
+    pemtrustedcas_filepath: peer.pem

@@ -1,0 +1,63 @@
+standard: "0.2"
+engine: opensearch
+version: 2.19.4
+components: [{name: data, minimumMemoryBytes: 671088640, members: {min: 1, default: 3, max: 9}}]
+elections: engine
+# Voters are the copies of a shard: three, or as many as there are members. Two must be there.
+durability: [{level: Quorum, confirms: flushed}]
+membership: {change: one, start: serial, quorum: true}
+ports:
+  - {name: client, port: 9200, purpose: client}
+  - {name: peer, port: 9300, purpose: peer}
+  - {name: metrics, port: 9114, purpose: metrics}
+metrics: {port: metrics}
+volumes: [{name: data, path: /data}]
+secrets: [{name: app}, {name: admin}, {name: metrics}, {name: peer}]
+binding:
+  type: opensearch
+  port: client
+  username: app
+  passwordSecret: app
+  uri: "http://{username}:{password}@{host}:{port}"
+  extra: {hosts: "{hosts}"}
+startup: {maxSeconds: 900}
+stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
+security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there
+poll: {seconds: 15}
+verbs: {found: {engine: running, timeoutSeconds: 60}}
+config:
+  heap: {type: bytes, minimum: 201326592, maximum: 33285996544, default: half of the memory or less,
+    example: 224Mi, description: "Java's heap, at most four fifths of the memory less 272Mi."}
+  # What applications may do.
+  action.auto_create_index: {type: boolean, apply: live, default: true,
+    description: Whether a write to an index that does not exist creates it.}
+  action.destructive_requires_name: {type: boolean, apply: live, default: true,
+    description: Whether indices can be deleted by name only.}
+  cluster.max_shards_per_node: {type: integer, apply: live, minimum: 10, maximum: 100000,
+    default: 1000, example: "500", description: Copies of shards per member.}
+  http.max_content_length: {type: bytes, minimum: 1048576, maximum: 2147483647, default: 100Mi,
+    description: Largest request; at most a quarter of the heap.}
+  search.allow_expensive_queries: {type: boolean, apply: live, default: true,
+    description: "Whether scripts, wildcards, joins and the like are allowed in searches."}
+  search.default_allow_partial_results: {type: boolean, apply: live, default: true,
+    description: Whether a search answers although some shards do not.}
+  search.default_search_timeout: {type: duration, apply: live, minimum: 1000, default: no limit,
+    maximum: 86400000, description: Time after which a search answers with what it has.}
+  search.max_buckets: {type: integer, apply: live, minimum: 1000, maximum: 10000000, default: 65536,
+    description: Buckets in the answer to one search.}
+  # Memory and load. Sizes are lowered to a quarter of the heap.
+  indices.fielddata.cache.size: {type: bytes, minimum: 1048576, default: no limit,
+    description: Memory for field data.}
+  indices.memory.index_buffer_size: {type: bytes, minimum: 4194304, default: a tenth of the heap,
+    description: Memory for documents that are not in a segment yet.}
+  indices.queries.cache.size: {type: bytes, minimum: 1048576, default: a tenth of the heap,
+    description: Memory for the results of filters.}
+  thread_pool.search.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 1000,
+    description: Searches that wait for a thread before more are refused.}
+  thread_pool.write.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 10000,
+    example: "5000", description: Writes that wait for a thread before more are refused.}
+  # Copies.
+  cluster.routing.allocation.node_concurrent_recoveries: {type: integer, apply: live, default: 2,
+    minimum: 1, maximum: 100, description: Shards that a member copies at the same time.}
+  indices.recovery.max_bytes_per_sec: {type: bytes, apply: live, minimum: 1048576, default: 40Mi,
+    description: Bytes per second with which a member copies shards.}
