@@ -59,7 +59,7 @@ impl Records<'_> {
     }
 }
 
-type Misfortune = fn(&Scene, &Database, &Records) -> Result<()>;
+type Misfortune = fn(&Scene, &Database, &Records<'_>) -> Result<()>;
 
 const DAMAGE: &str = "a member's data was damaged";
 
@@ -85,30 +85,30 @@ const MISFORTUNES: &[(&str, Misfortune)] = &[
 ];
 
 /// The engine and all its processes stop, as they do when storage does not answer.
-fn hang(_: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn hang(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     restart_by(database, &victim(database)?, "kill -STOP $engine")
 }
 
-fn kill(_: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn kill(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     restart_by(database, &victim(database)?, "kill -KILL $engine")
 }
 
 /// The kernel kills the engine, or the whole container.
-fn fill_memory(_: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn fill_memory(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     // Else it would choose `tail`.
     let act = "for one in $engine; do echo 1000 >/proc/$one/oom_score_adj; done; tail /dev/zero";
     restart_by(database, &victim(database)?, act)
 }
 
 /// The damaged data is set aside, and the member gets a new copy.
-fn damage(_: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn damage(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     let damage = database.profile.damage.as_deref().context("no damage")?;
     let act = format!("{damage} && kill -KILL $engine");
     restart_by(database, &victim(database)?, &act)
 }
 
 /// Others go on, and the full one comes back when it has room.
-fn fill_volume(_: &Scene, database: &Database, records: &Records) -> Result<()> {
+fn fill_volume(_: &Scene, database: &Database, records: &Records<'_>) -> Result<()> {
     let victim = victim(database)?;
     let ballast = fill(database, &victim)?;
     let go_on = || {
@@ -126,14 +126,14 @@ fn fill_volume(_: &Scene, database: &Database, records: &Records) -> Result<()> 
 }
 
 /// A drain ends by itself, also that of the leader's node.
-fn drain(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn drain(scene: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     faults::drain(&database.kubectl, &node)
 }
 
 /// The others take writes meanwhile.
-fn cut_off(scene: &Scene, database: &Database, records: &Records) -> Result<()> {
+fn cut_off(scene: &Scene, database: &Database, records: &Records<'_>) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     scene.partition(&node)?;
@@ -145,7 +145,7 @@ fn cut_off(scene: &Scene, database: &Database, records: &Records) -> Result<()> 
 
 /// The machine burns down with its disk, and its Node object is deleted. Where others may lack what the member
 /// had, that is said, and nothing is done until the node is back.
-fn lose_node(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn lose_node(scene: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     let victim = victim(database)?;
     let node = database.node_of(&victim)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
@@ -175,7 +175,7 @@ fn victim(database: &Database) -> Result<String> {
     database.leader()?.or(last).context("no members")
 }
 
-fn lose_all_power(scene: &Scene, database: &Database, _: &Records) -> Result<()> {
+fn lose_all_power(scene: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
     let names = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
     let nodes = database.kubectl.run(&names)?;
     ensure!(!nodes.trim().is_empty(), "no nodes");
@@ -193,7 +193,7 @@ fn lose_all_power(scene: &Scene, database: &Database, _: &Records) -> Result<()>
 }
 
 /// Writes go on before the operator is back: applications find a new leader among the members.
-fn lose_pod_without_operator(_: &Scene, database: &Database, records: &Records) -> Result<()> {
+fn lose_pod_without_operator(_: &Scene, database: &Database, records: &Records<'_>) -> Result<()> {
     let leader = database.leader()?;
     let victim = victim(database)?;
     let operator = Kubectl::new("backlot-system");
@@ -220,7 +220,7 @@ fn lose_pod_without_operator(_: &Scene, database: &Database, records: &Records) 
 }
 
 /// Writes go on although nobody can ask Kubernetes for anything.
-fn lose_node_without_api(scene: &Scene, database: &Database, records: &Records) -> Result<()> {
+fn lose_node_without_api(scene: &Scene, database: &Database, records: &Records<'_>) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     database.start_writing(records.last.get() + 1)?;
