@@ -87,8 +87,9 @@ role_is() {
   measure
   is='"role": "follower", "writable": false'
   [ "$role" = slave ] || is="\"role\": \"leader\", \"writable\": true, \"term\": $marked"
-  done_ "$1" "{$is${position:+,
-    \"position\": {\"offset\": $position, \"history\": \"$master_replid\"}}}"
+  [ -z "$position" ] ||
+    is="$is, \"position\": {\"offset\": $position, \"history\": \"$master_replid\"}"
+  done_ "$1" "{$is}"
 }
 
 # count: sets `joined`, the number of members in the group, and `needed`, the copies without which
