@@ -6,8 +6,14 @@ use std::process::Command;
 
 /// Lines of an image: manifest, Containerfile, verbs, tests and README.
 const LINES: usize = 600;
-/// Lines of one whose README says why it has more than those.
-const MOST: usize = 865;
+/// Those that have more, for the reasons in ADR 17.
+const LONGER: &[(&str, usize)] = &[
+    ("cassandra", 800),
+    ("elasticsearch", 795),
+    ("kafka", 840),
+    ("opensearch", 800),
+    ("postgresql", 890),
+];
 const COLUMNS: usize = 100;
 /// Generated, the same in all images, or in the place of an engine that cannot be had.
 const NOT_COUNTED: &[&str] = &[
@@ -51,9 +57,8 @@ fn images_are_short_and_so_are_their_lines() {
         wide.join("\n")
     );
     let limit = |image: &str| {
-        let readme = root.join("images").join(image).join("README.md");
-        let is_told = fs::read_to_string(readme).unwrap().contains(" lines, as ");
-        if is_told { MOST } else { LINES }
+        let longer = LONGER.iter().find(|(name, _)| *name == image);
+        longer.map_or(LINES, |(_, lines)| *lines)
     };
     lines.retain(|image, count| *count > limit(image));
     assert!(lines.is_empty(), "too long: {lines:?}");

@@ -94,6 +94,8 @@ config:
     description: Statements that are logged}
   log_temp_files: {type: bytes, apply: live, maximum: 2199023254528,
     description: Temporary files from this size on are logged}
+  logical_replication: {type: boolean, apply: live, default: false,
+    description: "The application may make replication slots and read changes from them"}
   maintenance_work_mem: {type: bytes, apply: live, default: 1/16 of memory, minimum: 1048576,
     description: "Memory of VACUUM and CREATE INDEX; at most 1/4 of the member's"}
   max_connections: {type: integer, apply: restart, default: 100, minimum: 10, maximum: 10000,

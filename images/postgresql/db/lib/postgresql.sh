@@ -44,6 +44,12 @@ select (select count(pg_create_physical_replication_slot(slot, true)) from other
 ${1-}
 SQL
 }
+# permit: SQL by which a leader lets the application replicate, or no longer. Followers copy that.
+permit() {
+  echo "set synchronous_commit = local; select 'alter role app ' ||
+    case when rolreplication then 'no' else '' end || 'replication' from pg_roles where rolname =
+    'app' and rolreplication <> $(setting logical_replication) and not pg_is_in_recovery() \gexec"
+}
 # passfile: lets this member reach its leader.
 passfile() { sed 's/^/*:*:*:replication:/' "$(secret replication)" > /run/db/passfile; }
 # The death of the other node is noticed in seconds.

@@ -17,7 +17,7 @@ settings() {
       most["pg_stat_statements.max"] = processes * 40
       most["max_wal_size"] = most["temp_file_limit"] = disk
     }
-    $2 == "immutable" || NF < 4 { next }
+    $2 == "immutable" || $1 == "logical_replication" || NF < 4 { next }
     most[$1] > 0 && $4 > most[$1] { $4 = most[$1] }
     NR == FNR { # the first reading counts the processes
       if ($1 ~ /^(max_connections|max_(prepared|worker)_.*|autovacuum_max_workers)$/) all += $4
@@ -61,7 +61,7 @@ superuser_reserved_connections = 5
 tcp_keepalives_idle = 60 # sessions of a dead node would keep their locks for two hours
 tcp_keepalives_interval = 10
 huge_pages = off
-# An engine with less does not start where slots of logical replication are left of older images.
+# Always: an engine with less does not start where a slot of logical replication is left.
 wal_level = logical
 max_wal_senders = 20
 max_replication_slots = 20
