@@ -6,6 +6,7 @@
 //! what the standard's rule "one at a time" is for (§7.3), so verbs that change something are
 //! called only with `--changing`.
 
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
@@ -82,8 +83,22 @@ fn call(arguments: &CallArguments) -> Result<Value, String> {
     let started = Instant::now();
     wait(command, arguments.kill_after).map_err(|error| error.to_string())?;
     let milliseconds = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let outcome = directory.conclude(verb, seconds);
+    let mut outcome = directory.conclude(verb, seconds);
+    if let (Verb::Render, Some(output)) = (verb, &mut outcome.result.output) {
+        show_files(output, &directory.scratch());
+    }
     Ok(json!({"exit": outcome.exit, "result": outcome.result, "milliseconds": milliseconds}))
+}
+
+/// Files that `render` wrote are gone with the call, so the answer gets their text. Secrets are not put in.
+fn show_files(output: &mut Value, scratch: &Path) {
+    let files = output.get_mut("files").and_then(Value::as_array_mut);
+    for file in files.into_iter().flatten() {
+        let from = file["from"].as_str().map(|from| scratch.join(from));
+        if let Some(content) = from.and_then(|from| std::fs::read(from).ok()) {
+            file["content"] = String::from_utf8_lossy(&content).into();
+        }
+    }
 }
 
 /// Closing the process's standard input ends the call and everything that it started.

@@ -410,15 +410,6 @@ impl Kit {
         Ok(answer)
     }
 
-    /// Output of a verb that answers `done`.
-    pub fn output(&self, member: &str, verb: Verb) -> Result<Value> {
-        Ok(self
-            .expect(Exit::Done, member, verb, &[])?
-            .result
-            .output
-            .unwrap_or_default())
-    }
-
     /// Ends of containers that were asked to stop since the last call: pod, seconds, exit code.
     pub fn take_ends(&self) -> Vec<(String, f64, i32)> {
         self.world

@@ -113,6 +113,8 @@ const TRIALS: &[Trial] = &[
     by_itself("unknown-fields", "unknown-fields-are-ignored"),
     by_itself("live-by-restart", "live-setting-restarts-nothing"),
     by_itself("keeps-in-memory", "other-settings-by-restart"),
+    by_itself("ignores-a-live-setting", "no-setting-is-ignored"),
+    by_itself("ignores-a-restart-setting", "no-setting-is-ignored"),
     by_itself("starts-not-with-nonsense", "serves-with-every-setting"),
     by_itself("keeps-in-memory", "serves-with-every-setting"),
     by_itself("keeps-settings", "serves-with-every-setting"),

@@ -75,6 +75,18 @@ fn a_verb_can_end_what_it_started() {
 }
 
 #[test]
+fn files_that_render_wrote_are_shown_without_secrets() {
+    let mut member = TestMember::usual();
+    member.start_founded();
+    let script = r#"echo 'key=${secret:admin}' >$DB_SCRATCH/own
+        echo '{"output": {"files": [{"path": "/run/db/own", "from": "own"}]}}' >$DB_RESULT; exit"#;
+    member.behave("render", script);
+    let (_, answer, said) = call(&member, &["render"]);
+    let content = &answer["result"]["output"]["files"][0]["content"];
+    assert_eq!(content, "key=${secret:admin}\n", "{answer} {said}");
+}
+
+#[test]
 fn a_call_by_hand_is_killed_midway_and_leaves_nothing_behind() {
     let mut member = TestMember::usual();
     member.start_founded();

@@ -108,23 +108,25 @@ pub fn wrong_password(kit: &mut Kit) -> Result<()> {
 /// The same request twice gives the same files, arguments and environment.
 pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
-    let first = kit.output(&member, Verb::Render)?;
-    let second = kit.output(&member, Verb::Render)?;
-    // Files below the scratch directory of a call have its name in their path.
-    let plain = |output: &Value| {
-        let mut output = output.clone();
-        for file in output["files"].as_array_mut().into_iter().flatten() {
-            if let Some(file) = file.as_object_mut() {
-                file.remove("from");
-            }
-        }
-        output
-    };
+    let (first, second) = (rendered(kit, &member, &[])?, rendered(kit, &member, &[])?);
     ensure!(
-        plain(&first) == plain(&second),
+        first == second,
         "two calls of render with the same request differ:\n{first}\n{second}"
     );
     Ok(())
+}
+
+/// Files with their content, arguments and environment, for a request with these changes.
+pub fn rendered(kit: &Kit, member: &str, words: &[&str]) -> Result<Value> {
+    let answer = kit.expect(Exit::Done, member, Verb::Render, words)?;
+    let mut output = answer.result.output.unwrap_or_default();
+    // Files below the scratch directory of a call have its name in their path.
+    for file in output["files"].as_array_mut().into_iter().flatten() {
+        if let Some(file) = file.as_object_mut() {
+            file.remove("from");
+        }
+    }
+    Ok(output)
 }
 
 /// After success, the same call is done and changes nothing (SPEC §7.3).
@@ -188,11 +190,16 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
 
 /// Calls a verb until it is not pending, busy or to be called later.
 pub fn until_done(kit: &Kit, member: &str, verb: Verb) -> Result<Answer> {
+    until_done_with(kit, member, verb, &[])
+}
+
+/// As [`until_done`], for a request with these changes.
+pub fn until_done_with(kit: &Kit, member: &str, verb: Verb, words: &[&str]) -> Result<Answer> {
     kit.wait(
         &format!("{} on {member} is done", verb.name()),
         kit.patience,
         || {
-            let answer = kit.call(member, verb, &[])?;
+            let answer = kit.call(member, verb, words)?;
             match answer.exit {
                 Exit::Done => Ok(Some(answer)),
                 Exit::Pending | Exit::Busy | Exit::Later => Ok(None),

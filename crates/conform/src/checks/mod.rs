@@ -137,6 +137,13 @@ pub const ALL: &[Check] = &[
     },
     Check {
         level: 1,
+        name: "no-setting-is-ignored",
+        stage: Stage::One,
+        not_claimed: settings::none,
+        run: settings::effects,
+    },
+    Check {
+        level: 1,
         name: "serves-with-every-setting",
         stage: Stage::One,
         not_claimed: settings::none,

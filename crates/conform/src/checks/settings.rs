@@ -1,13 +1,13 @@
-//! Settings: with every value that the manifest allows the database serves, and nothing stays of one that is taken back.
+//! Settings: each has an effect, with every value that the manifest allows the database serves, and nothing stays of one that is taken back.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::verb::Verb;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::member::until_done;
+use super::member::{rendered, until_done, until_done_with};
 use crate::application::Lost;
 use crate::claims::Claims;
 use crate::kit::Kit;
@@ -32,6 +32,73 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
     let mut settings = claims.manifest.config.values();
     let is_fixed = settings.all(|setting| setting.apply == Apply::Immutable);
     is_fixed.then_some("no setting can be changed")
+}
+
+/// One at a time: a live setting changes what `reconfigure` reads from the engine, another one what `render` starts it
+/// with; and taken back, both are as before.
+pub fn effects(kit: &mut Kit) -> Result<()> {
+    let member = kit.last()?;
+    let mut faults = vec![];
+    for (key, setting) in &kit.claims.manifest.config {
+        if setting.apply == Apply::Immutable {
+            continue;
+        }
+        let is_live = setting.apply == Apply::Live && kit.claims.has(Verb::Reconfigure);
+        let verb = if is_live { "reconfigure" } else { "render" };
+        let look = |config: Value, applied: Value| {
+            let words = [
+                format!("config={config}"),
+                format!("appliedConfig={applied}"),
+            ];
+            let words = words.each_ref().map(String::as_str);
+            if !is_live {
+                return rendered(kit, &member, &words);
+            }
+            let answer = until_done_with(kit, &member, Verb::Reconfigure, &words)?;
+            Ok(answer.result.output.unwrap_or_default()["values"].take())
+        };
+        let before = look(json!({}), json!({}))?;
+        let (mut taken, mut has_effect) = (vec![], false);
+        for value in other_values(setting) {
+            // An engine may refuse a value; what is left of that is seen, too.
+            let with = look(json!({key: value}), json!({}));
+            let after = look(json!({}), json!({key: value}))?;
+            ensure!(
+                after == before,
+                "{key} was {value} and is taken back, and {verb} answers otherwise than before: {before} became {after}"
+            );
+            has_effect = with.as_ref().is_ok_and(|with| *with != before);
+            taken.extend(with.map(|_| value));
+            if has_effect {
+                break;
+            }
+        }
+        if taken.is_empty() {
+            say(&format!("      not tried, for want of an example: {key}"));
+        } else if !has_effect {
+            let taken = taken.join(" or ");
+            faults.push(format!("{verb} answers the same with {key}: {taken}"));
+        }
+    }
+    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    Ok(())
+}
+
+/// Allowed values that are not the default, the mildest first.
+fn other_values(setting: &Setting) -> Vec<String> {
+    let default = setting.typed(None).value.and_then(|value| value.as_f64());
+    let near = default.into_iter().flat_map(|it| [it * 2.0, it + 1.0]);
+    let all = (setting.example.iter().chain(&setting.allowed).cloned())
+        .chain(near.map(|number| written(setting, number)))
+        .chain(ends(setting).into_iter().flatten());
+    all.filter(|value| setting.check(value).is_ok() && !setting.is_same(None, Some(value)))
+        .collect()
+}
+
+/// A number in the unit of a setting's limits, as a user would write it.
+fn written(setting: &Setting, number: f64) -> String {
+    let is_time = setting.kind == SettingType::Duration;
+    format!("{number}{}", if is_time { "ms" } else { "" })
 }
 
 /// The smallest and the largest value of every setting, and nonsense where any text is allowed. An engine may refuse one; it may not end the service.
@@ -70,13 +137,13 @@ fn ends(setting: &Setting) -> [Option<String>; 2] {
     if let (Some(first), Some(last)) = (setting.allowed.first(), setting.allowed.last()) {
         return [first, last].map(|value| Some(value.clone()));
     }
-    let unit = match setting.kind {
-        SettingType::Boolean => return ["false", "true"].map(|value| Some(value.to_owned())),
-        SettingType::String => return [None, None],
-        SettingType::Duration => "ms",
-        SettingType::Integer | SettingType::Number | SettingType::Bytes => "",
-    };
-    [setting.minimum, setting.maximum].map(|limit| Some(format!("{}{unit}", limit?)))
+    match setting.kind {
+        SettingType::Boolean => ["false", "true"].map(|value| Some(value.to_owned())),
+        SettingType::String => [None, None],
+        SettingType::Duration | SettingType::Integer | SettingType::Number | SettingType::Bytes => {
+            [setting.minimum, setting.maximum].map(|limit| Some(written(setting, limit?)))
+        }
+    }
 }
 
 /// Tries all at once, as each restart takes time; parts of them where that is refused or ends the service, down to
@@ -191,6 +258,18 @@ fn live_values(kit: &Kit) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_to_try_are_allowed_and_not_the_default() {
+        let of = |text: &str| other_values(&serde_norway::from_str(text).unwrap());
+        assert_eq!(of("{type: boolean, default: true}"), ["false"]);
+        assert_eq!(of("{type: string, enum: [a, b], default: a}"), ["b"]);
+        assert_eq!(
+            of("{type: duration, default: 1s, minimum: 1000, maximum: 1500, example: 1.2s}"),
+            ["1.2s", "1001ms", "1500ms"]
+        );
+        assert!(of("{type: string, default: a}").is_empty());
+    }
 
     #[test]
     fn limits_are_written_as_users_would() {

@@ -86,6 +86,11 @@ pub fn run(call: &Call, verb: Verb) -> Outcome {
                 output["pendingRestart"] = json!(["greeting"]);
             }
         }
+        Verb::Reconfigure if breaks("ignores-a-live-setting") => {
+            if let Some(output) = &mut outcome.1.output {
+                output["values"]["maxClients"] = json!("100");
+            }
+        }
         Verb::Reconfigure if breaks("keeps-settings") => {
             let kept = call.data.join("kept-settings");
             if !call.request.config.is_empty() {
@@ -109,6 +114,14 @@ fn break_render(call: &Call, output: Option<&mut Value>) {
     let Some(output) = output else { return };
     if breaks("render-changes") {
         output["env"] = json!({"RENDERED": format!("{:?}", std::time::SystemTime::now())});
+    }
+    if breaks("ignores-a-restart-setting") {
+        let content = &mut output["files"][0]["content"];
+        if let Ok(mut config) = serde_json::from_str::<Value>(content.as_str().unwrap_or_default())
+        {
+            config["settings"]["cacheSize"] = json!("1Mi");
+            *content = config.to_string().into();
+        }
     }
     if breaks("starts-not-with-nonsense") {
         // Kept with the data: else the agent starts it with the settings of before, and it serves.
