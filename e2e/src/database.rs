@@ -1,6 +1,6 @@
 //! A Database under test and the pod of an application that uses it through its binding.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
@@ -12,6 +12,12 @@ use crate::profile::Profile;
 /// Longest wait for a change to be done; generous, because the machine also builds.
 pub const LIMIT: Duration = Duration::from_mins(15);
 
+/// The time as clients note it: milliseconds since 1970. All nodes of the local cluster have this machine's clock.
+pub fn now_milliseconds() -> Result<u64> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+    Ok(now.as_millis().try_into()?)
+}
+
 /// A Database under test.
 #[derive(Clone, Debug)]
 pub struct Database {
@@ -21,6 +27,8 @@ pub struct Database {
     pub name: String,
     /// Its type.
     pub profile: Profile,
+    /// Name of the application's pod.
+    client: String,
 }
 
 impl Database {
@@ -30,6 +38,16 @@ impl Database {
             kubectl: kubectl.clone(),
             name: name.to_owned(),
             profile: profile.clone(),
+            client: format!("client-{name}"),
+        }
+    }
+
+    /// The same Database for a second application, whose pod has this name.
+    #[must_use]
+    pub fn with_client(&self, name: &str) -> Self {
+        Self {
+            client: name.to_owned(),
+            ..self.clone()
         }
     }
 
@@ -164,10 +182,6 @@ impl Database {
         Ok(self.get()?["status"]["groups"][0]["leaseMilliseconds"].is_u64())
     }
 
-    fn client_name(&self) -> String {
-        format!("client-{}", self.name)
-    }
-
     /// The node that a member runs on.
     pub fn node_of(&self, member: &str) -> Result<String> {
         let pod = self.kubectl.get("pod", member)?.context("no pod")?;
@@ -198,11 +212,19 @@ impl Database {
 
     /// Starts the application's pod anew, on another node than this one.
     pub fn start_client_away_from(&self, image: &str, node: &str) -> Result<()> {
-        let name = self.client_name();
+        self.place_client(image, "NotIn", node)
+    }
+
+    /// Starts the application's pod anew, on this node.
+    pub fn start_client_on(&self, image: &str, node: &str) -> Result<()> {
+        self.place_client(image, "In", node)
+    }
+
+    fn place_client(&self, image: &str, operator: &str, node: &str) -> Result<()> {
         self.kubectl
-            .run(&["delete", "pod", &name, "--ignore-not-found"])?;
-        let other = json!({"key": "metadata.name", "operator": "NotIn", "values": [node]});
-        let terms = json!({"nodeSelectorTerms": [{"matchFields": [other]}]});
+            .run(&["delete", "pod", &self.client, "--ignore-not-found"])?;
+        let nodes = json!({"key": "metadata.name", "operator": operator, "values": [node]});
+        let terms = json!({"nodeSelectorTerms": [{"matchFields": [nodes]}]});
         let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
         self.start_client_with(image, &json!({"nodeAffinity": required}))
     }
@@ -214,7 +236,7 @@ impl Database {
     }
 
     fn start_client_with(&self, image: &str, affinity: &Value) -> Result<()> {
-        let name = self.client_name();
+        let name = &self.client;
         let pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",
@@ -242,7 +264,7 @@ impl Database {
             .run(&[
                 "wait",
                 "pod",
-                &name,
+                name,
                 "--for=condition=Ready",
                 "--timeout=120s",
             ])
@@ -251,8 +273,8 @@ impl Database {
 
     /// Runs the type's client script in the application's pod.
     pub fn client(&self, arguments: &[&str]) -> Result<String> {
-        let name = self.client_name();
-        let mut all = vec!["exec", "-i", &name, "--", "sh", "-s", "--"];
+        let name = &self.client;
+        let mut all = vec!["exec", "-i", name, "--", "sh", "-s", "--"];
         all.extend(arguments);
         self.kubectl.run_with(&all, &self.profile.client()?)
     }
@@ -270,19 +292,28 @@ impl Database {
                 sleep 0.02
             done' >/tmp/writer; setsid sh /tmp/writer >/dev/null 2>&1 &"
         );
-        let name = self.client_name();
-        let exec = ["exec", "-i", &name, "--", "sh", "-c", &script];
+        let name = &self.client;
+        let exec = ["exec", "-i", name, "--", "sh", "-c", &script];
         self.kubectl
             .run_with(&exec, &self.profile.client()?)
             .map(drop)
     }
 
+    /// Has the application run a type's script `session`, and notes when it prints each number.
+    pub fn start_session(&self, session: &str) -> Result<()> {
+        let script = "cat >/tmp/session; echo 'sh /tmp/session | while read -r number; do
+                echo $(date +%s%3N) $number
+            done >/tmp/written' >/tmp/writer; setsid sh /tmp/writer >/dev/null 2>&1 &";
+        let exec = ["exec", "-i", &self.client, "--", "sh", "-c", script];
+        self.kubectl.run_with(&exec, session).map(drop)
+    }
+
     /// The records that were confirmed since, each with the time in milliseconds.
     pub fn written(&self) -> Result<Vec<(u64, u32)>> {
-        let name = self.client_name();
+        let name = &self.client;
         let text = self
             .kubectl
-            .run(&["exec", &name, "--", "cat", "/tmp/written"])?;
+            .run(&["exec", name, "--", "cat", "/tmp/written"])?;
         let parse = |line: &str| {
             let (time, record) = line.split_once(' ')?;
             Some((time.parse().ok()?, record.parse().ok()?))
@@ -292,9 +323,9 @@ impl Database {
 
     /// Ends the writing; answers what was written.
     pub fn stop_writing(&self) -> Result<Vec<(u64, u32)>> {
-        let name = self.client_name();
+        let name = &self.client;
         self.kubectl
-            .run(&["exec", &name, "--", "touch", "/tmp/stop"])?;
+            .run(&["exec", name, "--", "touch", "/tmp/stop"])?;
         self.written()
     }
 

@@ -31,7 +31,8 @@ impl Kubectl {
         }
     }
 
-    fn command(&self, arguments: &[&str]) -> Command {
+    /// kubectl, not yet started; a request ends after a minute.
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command
             .envs(self.environment.iter().cloned())

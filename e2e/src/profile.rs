@@ -124,11 +124,12 @@ impl Profile {
         names.iter().map(|name| Self::read(name)).collect()
     }
 
-    /// A script for a member that prints for each object of the type the zones of its copies, one
-    /// object a line; only engines that place copies by zones have one.
-    pub fn copy_zones(&self) -> Option<String> {
-        let folder = checkout().join("images").join(&self.class);
-        std::fs::read_to_string(folder.join("test/copy-zones")).ok()
+    /// A script in the type's folder `test` that only some types have. `copy-zones` runs in a member and prints the
+    /// zones of each object's copies, one object a line. `session` runs in an application's pod, writes over one
+    /// connection, and prints a number for each write that is confirmed.
+    pub fn script(&self, name: &str) -> Option<String> {
+        let folder = checkout().join("images").join(&self.class).join("test");
+        std::fs::read_to_string(folder.join(name)).ok()
     }
 
     /// The client script of the type: `write FROM TO`, `verify FROM TO`; it reads the binding in

@@ -16,7 +16,7 @@ fn members_and_copies_of_data_lie_in_different_zones() -> Result<()> {
     for profile in profiles()? {
         let database = Database::in_use(&scene, &format!("db-{}", profile.class), &profile, 20)?;
         members(&database).with_context(|| profile.class.clone())?;
-        if let Some(script) = profile.copy_zones() {
+        if let Some(script) = profile.script("copy-zones") {
             database.edit(&json!({"members": profile.grown}))?;
             database.wait_ready(profile.grown)?;
             copies(&database, &script).with_context(|| profile.class.clone())?;

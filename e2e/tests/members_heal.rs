@@ -2,11 +2,11 @@
 //! with every record that was confirmed. No type has a special case.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Scene, profiles, scene};
-use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::database::{Database, LIMIT, now_milliseconds};
 use backlot_e2e::faults::{self, fill, restart_by, shell};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 
@@ -224,18 +224,18 @@ fn lose_node_without_api(scene: &Scene, database: &Database, records: &Records<'
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&scene.image("client")?, &node)?;
     database.start_writing(records.last.get() + 1)?;
-    let mut end = Duration::ZERO;
+    let mut end = 0;
     scene.without_api_server(|| {
         scene.kill_node(&node)?;
         std::thread::sleep(Duration::from_mins(1));
-        end = SystemTime::now().duration_since(UNIX_EPOCH)?;
+        end = now_milliseconds()?;
         Ok(())
     })?;
     let written = wait_for("the API server", LIMIT, || {
         database.stop_writing().map(Some)
     });
     scene.restore_node(&node)?;
-    let late = u64::try_from(end.as_millis())? - 10_000;
+    let late = end - 10_000;
     let written = written?;
     if let Some((_, record)) = written.last() {
         records.last.set(*record);

@@ -1,0 +1,74 @@
+//! A leader that is cut off from everything but its applications confirms nothing to them once another one leads, not
+//! even in sessions that are open and wait for no copy. The best peer's did: `cloudnative-pg`, issue 11280.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::database::{Database, LIMIT, now_milliseconds};
+use backlot_e2e::kubectl::wait_for;
+
+/// Far longer than an election.
+const CUT: Duration = Duration::from_secs(20);
+
+#[test]
+fn a_leader_that_is_cut_off_commits_nothing_more_for_its_open_sessions() -> Result<()> {
+    for profile in profiles()? {
+        let Some(session) = profile.script("session") else {
+            continue;
+        };
+        let Some(scene) = scene(&format!("cut-{}", profile.class))? else {
+            return Ok(());
+        };
+        let database = Database::in_use(&scene, "db", &profile, 50)?;
+        cut_off(&scene, &database, &session).with_context(|| database.story())?;
+        scene.clean_up()?;
+    }
+    Ok(())
+}
+
+fn cut_off(scene: &Scene, database: &Database, session: &str) -> Result<()> {
+    let leader = database.leader()?.context("nobody leads")?;
+    let (node, image) = (database.node_of(&leader)?, scene.image("client")?);
+    let beside = database.with_client("beside");
+    beside.start_client_on(&image, &node)?;
+    beside.start_session(session)?;
+    database.start_client_away_from(&image, &node)?;
+    database.start_writing(51)?;
+    for client in [database, &beside] {
+        wait_for("confirmed writes", Duration::from_mins(1), || {
+            Ok((client.written()?.len() > 5).then_some(()))
+        })?;
+    }
+
+    scene.partition(&node)?;
+    let cut = now_milliseconds()?;
+    sleep(CUT);
+    let elsewhere = database.stop_writing();
+    scene.heal(&node)?;
+    let elsewhere = elsewhere?;
+    let in_session = wait_for("the node", LIMIT, || beside.written().map(Some))?;
+
+    // What was confirmed just before the cut is noted a moment later.
+    let next = elsewhere.iter().find(|(time, _)| *time > cut + 500);
+    let next = next.context("no other member took writes")?.0;
+    let last = in_session.last().context("the session wrote nothing")?.0;
+    ensure!(
+        last > cut,
+        "the session did not outlive the cut, so it proves nothing"
+    );
+    ensure!(
+        last < next,
+        "{leader} confirmed a write {} ms after another member had",
+        last - next
+    );
+    println!(
+        "{:<12} the session's last write came {} ms after the cut, another leader's first {} ms",
+        database.profile.class,
+        last - cut,
+        next - cut
+    );
+    database.wait_ready(database.profile.members)?;
+    database.verify(1, elsewhere.last().map_or(50, |(_, record)| *record))
+}
