@@ -4,16 +4,17 @@
 
 use std::process::Command;
 use std::thread::sleep;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::database::Database;
+use backlot_e2e::database::{Database, now_milliseconds};
 use backlot_e2e::faults;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::Profile;
 use clap::Args;
 use serde_json::json;
 
+use super::witness::{self, Seen};
 use crate::install::{self, client_image, kubectl, local_cluster};
 
 /// Arguments of `bench failover`.
@@ -44,6 +45,7 @@ pub struct Round {
     until_well: Duration,
     /// Whether another member leads afterwards; else the same one came back in time.
     has_moved: bool,
+    seen: Seen,
     /// The last record that was confirmed.
     pub last_record: u32,
 }
@@ -115,7 +117,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let kubectl = kubectl(&cluster, NAMESPACE);
     kubectl.make_namespace()?;
     println!(
-        "| Type | The leader's | Rounds | With another leader | Seconds without writes: least, median, most | Until all is well |\n|---|---|---|---|---|---|"
+        "| Type | The leader's | Rounds | With another leader | Seconds without writes: least, p50, p99, most \
+         | Most writable at once | Seconds in which status names a wrong leader: p50, most | Until all is well: p50, most |\n\
+         |---|---|---|---|---|---|---|---|"
     );
     for profile in arguments.install.types.profiles()? {
         measure(arguments, &kubectl, &profile)?;
@@ -143,11 +147,11 @@ fn measure(arguments: &Arguments, kubectl: &Kubectl, profile: &Profile) -> Resul
             next = round.last_record + 1;
             rounds.push(round);
         }
-        let gaps = spread(rounds.iter().map(|round| round.gap).collect());
-        let well = spread(rounds.iter().map(|round| round.until_well).collect());
-        let moved = rounds.iter().filter(|round| round.has_moved).count();
-        let (class, rounds) = (&profile.class, rounds.len());
-        println!("| {class} | {name} | {rounds} | {moved} | {gaps} | {well} |");
+        println!("| {} | {name} | {} |", profile.class, row(&rounds));
+        ensure!(
+            rounds.iter().all(|round| round.seen.writable == 1),
+            "{name}: two members were writable at once"
+        );
     }
     database.verify(1, next - 1)?;
     println!(
@@ -158,13 +162,31 @@ fn measure(arguments: &Arguments, kubectl: &Kubectl, profile: &Profile) -> Resul
     database.delete()
 }
 
-/// Least, median and most, in seconds.
-fn spread(mut times: Vec<Duration>) -> String {
+/// The cells about the rounds of one fault.
+fn row(rounds: &[Round]) -> String {
+    let of = |time: fn(&Round) -> Duration, percents: &[usize]| {
+        percentiles(rounds.iter().map(time).collect(), percents)
+    };
+    let writable = rounds.iter().map(|round| round.seen.writable).max();
+    let moved = rounds.iter().filter(|round| round.has_moved).count();
+    let cells = [
+        rounds.len().to_string(),
+        moved.to_string(),
+        of(|round| round.gap, &[0, 50, 99, 100]),
+        writable.unwrap_or(0).to_string(),
+        of(|round| round.seen.untrue, &[50, 100]),
+        of(|round| round.until_well, &[50, 100]),
+    ];
+    cells.join(" | ")
+}
+
+/// In seconds, by nearest rank: of fewer than a hundred, p99 is the most.
+fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> String {
     times.sort();
+    let at = |percent: &usize| (times.len() * percent).div_ceil(100).saturating_sub(1);
     let seconds = |at: usize| format!("{:.1}", times[at].as_secs_f64());
-    [0, times.len() / 2, times.len() - 1]
-        .map(seconds)
-        .join(", ")
+    let all: Vec<_> = percents.iter().map(at).map(seconds).collect();
+    all.join(", ")
 }
 
 /// Cuts the power of the leader's node on this local cluster while records are written, and starts it again.
@@ -186,18 +208,20 @@ fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) ->
         })
     };
     written(BETWEEN)?;
-    let start = now_ms()?;
-    cause(cluster, database, fault, &leader, &node)?;
-    // A leader that did not notice yet goes on for a moment.
-    sleep(Duration::from_secs(5));
-    written(database.written()?.len() + 1)?;
-    match fault {
-        Fault::Node(_, undo) => of_cluster(cluster, &[undo, &node])?,
-        Fault::Unwatched => of_cluster(cluster, &["restore-node", &node])?,
-        _ => {}
-    }
-    database.wait_ready(database.profile.members)?;
-    let until_well = Duration::from_millis(now_ms()? - start);
+    let start = now_milliseconds()?;
+    let (until_well, seen) = witness::during(database, || {
+        cause(cluster, database, fault, &leader, &node)?;
+        // A leader that did not notice yet goes on for a moment.
+        sleep(Duration::from_secs(5));
+        written(database.written()?.len() + 1)?;
+        match fault {
+            Fault::Node(_, undo) => of_cluster(cluster, &[undo, &node])?,
+            Fault::Unwatched => of_cluster(cluster, &["restore-node", &node])?,
+            _ => {}
+        }
+        database.wait_ready(database.profile.members)?;
+        Ok(Duration::from_millis(now_milliseconds()? - start))
+    })?;
     // A gap that has not ended would not be counted.
     written(database.written()?.len() + 1)?;
     let written = database.stop_writing()?;
@@ -209,13 +233,9 @@ fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) ->
         gap: Duration::from_millis(longest),
         until_well,
         has_moved: database.leader()? != Some(leader),
+        seen,
         last_record: last,
     })
-}
-
-fn now_ms() -> Result<u64> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    Ok(now.as_millis().try_into()?)
 }
 
 fn of_cluster(name: &str, command: &[&str]) -> Result<()> {
@@ -266,13 +286,13 @@ fn cause(
             );
         }
         Fault::Switchover => {
-            let name = format!("move-{}", now_ms()?);
+            let name = format!("move-{}", now_milliseconds()?);
             database.order(&name, &json!({"switchover": {}}))?;
             database.wait_complete(&name)?;
         }
         Fault::RollingRestart => {
             // Little changes, and it must not become scarce: an engine and its agent that are held back take over late.
-            let cpu = format!("{}m", 1000 + now_ms()? % 100);
+            let cpu = format!("{}m", 1000 + now_milliseconds()? % 100);
             database.edit(&json!({"resources": {"cpu": cpu}}))?;
         }
     }

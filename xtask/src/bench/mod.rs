@@ -5,6 +5,7 @@ pub mod failover;
 mod fleet;
 mod skeleton;
 mod table;
+mod witness;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
