@@ -11,6 +11,8 @@ use backlot_e2e::kubectl::wait_for;
 
 /// Far longer than an election.
 const CUT: Duration = Duration::from_secs(20);
+/// Milliseconds from a confirmation until a client has noted it.
+const NOTED: u64 = 500;
 
 #[test]
 fn a_leader_that_is_cut_off_commits_nothing_more_for_its_open_sessions() -> Result<()> {
@@ -50,13 +52,20 @@ fn cut_off(scene: &Scene, database: &Database, session: &str) -> Result<()> {
     let elsewhere = elsewhere?;
     let in_session = wait_for("the node", LIMIT, || beside.written().map(Some))?;
 
-    // What was confirmed just before the cut is noted a moment later.
-    let next = elsewhere.iter().find(|(time, _)| *time > cut + 500);
+    let next = elsewhere.iter().find(|(time, _)| *time > cut + NOTED);
     let next = next.context("no other member took writes")?.0;
     let last = in_session.last().context("the session wrote nothing")?.0;
     ensure!(
         last > cut,
         "the session did not outlive the cut, so it proves nothing"
+    );
+    // Others may lead as soon as the lease is over, long before a client has given up the old leader.
+    let lease = database.get()?["status"]["groups"][0]["leaseMilliseconds"].as_u64();
+    let lease = lease.context("status has no lease")?;
+    ensure!(
+        last <= cut + lease + NOTED,
+        "{leader} confirmed a write {} ms after the cut; its lease is {lease} ms",
+        last - cut
     );
     ensure!(
         last < next,

@@ -12,7 +12,7 @@ const LONGER: &[(&str, usize)] = &[
     ("elasticsearch", 795),
     ("kafka", 840),
     ("opensearch", 800),
-    ("postgresql", 890),
+    ("postgresql", 910),
 ];
 const COLUMNS: usize = 100;
 /// Generated, the same in all images, or in the place of an engine that cannot be had.

@@ -14,9 +14,11 @@ use backlot_standard::layout;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::request::{Reason, Request};
 use backlot_standard::verb::{Lane, Verb};
+use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 
 use crate::args::CallArguments;
+use crate::hex;
 use crate::paths::Paths;
 use crate::pilot::api::tls;
 use crate::pilot::disk;
@@ -85,20 +87,23 @@ fn call(arguments: &CallArguments) -> Result<Value, String> {
     let milliseconds = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut outcome = directory.conclude(verb, seconds);
     if let (Verb::Render, Some(output)) = (verb, &mut outcome.result.output) {
-        show_files(output, &directory.scratch());
+        add_digests(output, &directory.scratch())?;
     }
     Ok(json!({"exit": outcome.exit, "result": outcome.result, "milliseconds": milliseconds}))
 }
 
-/// Files that `render` wrote are gone with the call, so the answer gets their text. Secrets are not put in.
-fn show_files(output: &mut Value, scratch: &Path) {
+/// Files that `render` wrote are gone with the call, and may hold secrets: the answer gets their SHA-256, by which two
+/// calls can be compared.
+fn add_digests(output: &mut Value, scratch: &Path) -> Result<(), String> {
     let files = output.get_mut("files").and_then(Value::as_array_mut);
     for file in files.into_iter().flatten() {
-        let from = file["from"].as_str().map(|from| scratch.join(from));
-        if let Some(content) = from.and_then(|from| std::fs::read(from).ok()) {
-            file["content"] = String::from_utf8_lossy(&content).into();
+        if let Some(from) = file["from"].as_str() {
+            let content = std::fs::read(scratch.join(from))
+                .map_err(|error| format!("render names the file {from}: {error}"))?;
+            file["sha256"] = hex::encode(digest(&SHA256, &content).as_ref()).into();
         }
     }
+    Ok(())
 }
 
 /// Closing the process's standard input ends the call and everything that it started.

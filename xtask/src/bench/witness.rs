@@ -21,10 +21,14 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// What was seen during one fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Most members that were writable at one moment.
+    /// Most leaders that were writable at one moment.
     pub writable: usize,
-    /// For how long status named a leader that was not writable.
+    /// For how long status named a leader that was not seen writable.
     pub untrue: Duration,
+    /// How often a member was asked.
+    pub asked: usize,
+    /// How often it gave no answer, as an engine that starts, is down, or hangs.
+    pub unanswered: usize,
 }
 
 /// Watches the members while `work` is done.
@@ -51,7 +55,12 @@ pub fn during<T>(database: &Database, work: impl FnOnce() -> Result<T>) -> Resul
         let looks = scope.spawn(|| {
             let (mut seen, mut last) = (Seen::default(), Instant::now());
             while !is_over.load(Ordering::Relaxed) {
-                let writable = at_once(containers(uid), Container::is_writable);
+                let writable = at_once(containers(uid), |container| {
+                    let leads = container.leads();
+                    seen.asked += 1;
+                    seen.unanswered += usize::from(leads.is_none());
+                    leads == Some(true)
+                });
                 let members: Vec<_> = writable.iter().map(|one| &*one.member).collect();
                 let passed = std::mem::replace(&mut last, Instant::now()).elapsed();
                 seen.add(&members, named().as_deref().unwrap_or_default(), passed);
@@ -119,19 +128,20 @@ fn containers(uid: &str) -> Vec<Container> {
 }
 
 impl Container {
-    /// An engine that does not answer `role` is not.
-    fn is_writable(&self) -> bool {
-        let ask = || -> Result<Value> {
-            let owner = fs::read_to_string(format!("/proc/{}/status", self.pid))?;
-            let id = |of: &str| owner.split(of).nth(1)?.split_whitespace().next();
-            let (user, group) = id("\nUid:").zip(id("\nGid:")).context("no owner")?;
-            let mut call = Command::new("nsenter");
-            call.args(["--all", "--target", &self.pid, "-S", user, "-G", group]);
-            call.args(["/backlot/agent/backlot-agent", "call", "role"]);
-            let said = call.envs(self.environment.iter().cloned()).output()?;
-            Ok(serde_json::from_slice(&said.stdout)?)
-        };
-        ask().is_ok_and(|said| said["result"]["output"]["writable"] == true)
+    /// Whether its engine says that it leads and takes writes; `None` without an answer within a second. Followers of
+    /// some engines take writes, too, and hand them on.
+    fn leads(&self) -> Option<bool> {
+        let owner = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
+        let id = |of: &str| owner.split(of).nth(1)?.split_whitespace().next();
+        let (user, group) = id("\nUid:").zip(id("\nGid:"))?;
+        let mut call = Command::new("timeout");
+        call.args(["1", "nsenter", "--all", "--target", &self.pid]);
+        call.args(["--setuid", user, "--setgid", group]);
+        call.args(["/backlot/agent/backlot-agent", "call", "role"]);
+        let said = call.envs(self.environment.iter().cloned()).output().ok()?;
+        let said: Value = serde_json::from_slice(&said.stdout).ok()?;
+        let role = &said["result"]["output"];
+        Some(role["writable"].as_bool()? && role["role"] == "leader")
     }
 }
 

@@ -31,7 +31,14 @@ pub fn keep(source: &Source, mut results: Value) -> Result<()> {
     if !results["only"].is_null() {
         results = completed(before, &results)?;
     } else if before["source"] == results["source"] {
-        results["outcomes"] = completed(before, &results)?["outcomes"].take();
+        let all = completed(before, &results)?;
+        // What this run left out is not its result.
+        for outcome in results["outcomes"].as_array_mut().into_iter().flatten() {
+            let mut all = all["outcomes"].as_array().into_iter().flatten();
+            if let Some(same) = all.find(|same| same["check"] == outcome["check"]) {
+                *outcome = same.clone();
+            }
+        }
     }
     fs::write(&path, serde_json::to_string_pretty(&results)? + "\n")
         .with_context(|| format!("cannot write {}", path.display()))

@@ -75,15 +75,16 @@ fn a_verb_can_end_what_it_started() {
 }
 
 #[test]
-fn files_that_render_wrote_are_shown_without_secrets() {
+fn files_that_render_wrote_are_told_by_their_digest_only() {
     let mut member = TestMember::usual();
     member.start_founded();
-    let script = r#"echo 'key=${secret:admin}' >$DB_SCRATCH/own
+    let script = r#"printf abc >$DB_SCRATCH/own
         echo '{"output": {"files": [{"path": "/run/db/own", "from": "own"}]}}' >$DB_RESULT; exit"#;
     member.behave("render", script);
     let (_, answer, said) = call(&member, &["render"]);
-    let content = &answer["result"]["output"]["files"][0]["content"];
-    assert_eq!(content, "key=${secret:admin}\n", "{answer} {said}");
+    let sha256 = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    let file = serde_json::json!({"path": "/run/db/own", "from": "own", "sha256": sha256});
+    assert_eq!(answer["result"]["output"]["files"][0], file, "{said}");
 }
 
 #[test]

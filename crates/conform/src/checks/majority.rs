@@ -33,7 +33,7 @@ fn serves_not_alone(kit: &mut Kit, take_away: fn(&Kit, &[String]) -> Result<()>)
     let members = leader_first(kit);
     let (first, others) = members.split_first().context("there is no member")?;
     let hosts = kit.hosts(std::slice::from_ref(first));
-    // One new record, so that no acknowledgement hides in a failure.
+    // The last record is new: an engine may confirm without a majority what changes nothing.
     let write =
         |kit: &Kit| kit.workload("write", kit.records + 1, &hosts, &kit.password()?, REFUSAL);
     // The same call with a majority, so that its failure means something.

@@ -116,7 +116,7 @@ pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// Files with their content, arguments and environment, for a request with these changes.
+/// Files with their content or its digest, arguments and environment, for a request with these changes.
 pub fn rendered(kit: &Kit, member: &str, words: &[&str]) -> Result<Value> {
     let answer = kit.expect(Exit::Done, member, Verb::Render, words)?;
     let mut output = answer.result.output.unwrap_or_default();

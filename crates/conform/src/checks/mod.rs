@@ -139,7 +139,7 @@ pub const ALL: &[Check] = &[
         level: 1,
         name: "no-setting-is-ignored",
         stage: Stage::One,
-        not_claimed: settings::none,
+        not_claimed: settings::no_other_values,
         run: settings::effects,
     },
     Check {

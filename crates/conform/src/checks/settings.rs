@@ -34,12 +34,19 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
     is_fixed.then_some("no setting can be changed")
 }
 
+/// Why no setting can be tried for its effect.
+pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
+    let mut settings = claims.manifest.config.values();
+    let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(it).is_empty());
+    (!has_one).then_some("no setting that can be changed has an `example`, a limit or an `enum`")
+}
+
 /// One at a time: a live setting changes what `reconfigure` reads from the engine, another one what `render` starts it
 /// with; and taken back, both are as before.
 pub fn effects(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let mut faults = vec![];
-    for (key, setting) in &kit.claims.manifest.config {
+    'settings: for (key, setting) in &kit.claims.manifest.config {
         if setting.apply == Apply::Immutable {
             continue;
         }
@@ -58,26 +65,25 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
             Ok(answer.result.output.unwrap_or_default()["values"].take())
         };
         let before = look(json!({}), json!({}))?;
-        let (mut taken, mut has_effect) = (vec![], false);
+        let mut answers = vec![];
         for value in other_values(setting) {
-            // An engine may refuse a value; what is left of that is seen, too.
             let with = look(json!({key: value}), json!({}));
             let after = look(json!({}), json!({key: value}))?;
             ensure!(
                 after == before,
                 "{key} was {value} and is taken back, and {verb} answers otherwise than before: {before} became {after}"
             );
-            has_effect = with.as_ref().is_ok_and(|with| *with != before);
-            taken.extend(with.map(|_| value));
-            if has_effect {
-                break;
-            }
+            // An engine may refuse a value, or lower it to what it had; not all of them.
+            answers.push(match with {
+                Ok(with) if with != before => continue 'settings,
+                Ok(_) => format!("{verb} answers the same with {value}"),
+                Err(error) => format!("{value}: {error:#}"),
+            });
         }
-        if taken.is_empty() {
+        if answers.is_empty() {
             say(&format!("      not tried, for want of an example: {key}"));
-        } else if !has_effect {
-            let taken = taken.join(" or ");
-            faults.push(format!("{verb} answers the same with {key}: {taken}"));
+        } else {
+            faults.push(format!("{key} has no effect: {}", answers.join(", ")));
         }
     }
     ensure!(faults.is_empty(), "{}", faults.join("; "));

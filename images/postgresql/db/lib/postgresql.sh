@@ -36,8 +36,10 @@ slots() {
   sql -v own="$(slot)" -v members="$(members | cut -d ' ' -f 1 | tr - _)" << SQL
 $SLOTS_LOCK \g /dev/null
 with others as (select slot from string_to_table(:'members', E'\n') slot where slot <> :'own')
-select (select count(pg_create_physical_replication_slot(slot, true)) from others
-    where slot not in (select slot_name from pg_replication_slots))
+select (select count(pg_create_physical_replication_slot(slot, true)) from (select slot from others
+    where slot not in (select slot_name from pg_replication_slots) -- and if readers left room
+    limit (select current_setting('max_replication_slots')::int - count(*) from pg_replication_slots
+  )) missing)
   + (select count(pg_drop_replication_slot(slot_name)) from pg_replication_slots
     where not active and wal_status <> 'reserved' and $IS_MEMBERS
       and slot_name not in (select slot from others));
@@ -48,7 +50,9 @@ SQL
 permit() {
   echo "set synchronous_commit = local; select 'alter role app ' ||
     case when rolreplication then 'no' else '' end || 'replication' from pg_roles where rolname =
-    'app' and rolreplication <> $(setting logical_replication) and not pg_is_in_recovery() \gexec"
+    'app' and rolreplication <> $(setting logical_replication) and not pg_is_in_recovery() \gexec
+  select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesysid = oid
+    where rolname = 'app' and not rolreplication \g /dev/null"
 }
 # passfile: lets this member reach its leader.
 passfile() { sed 's/^/*:*:*:replication:/' "$(secret replication)" > /run/db/passfile; }
