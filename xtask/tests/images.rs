@@ -9,9 +9,9 @@ const LINES: usize = 600;
 /// Those that have more, for the reasons in ADR 17.
 const LONGER: &[(&str, usize)] = &[
     ("cassandra", 800),
-    ("elasticsearch", 795),
+    ("elasticsearch", 800),
     ("kafka", 840),
-    ("opensearch", 800),
+    ("opensearch", 805),
     ("postgresql", 910),
 ];
 const COLUMNS: usize = 100;

@@ -45,49 +45,67 @@ pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
 /// with; and taken back, both are as before.
 pub fn effects(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
+    let verb_of = |setting: &Setting| match setting.apply {
+        Apply::Live if kit.claims.has(Verb::Reconfigure) => Some(Verb::Reconfigure),
+        Apply::Live | Apply::Restart => Some(Verb::Render),
+        Apply::Immutable => None,
+    };
     let mut faults = vec![];
-    'settings: for (key, setting) in &kit.claims.manifest.config {
-        if setting.apply == Apply::Immutable {
+    for verb in [Verb::Render, Verb::Reconfigure] {
+        if !kit.claims.has(verb) {
             continue;
         }
-        let is_live = setting.apply == Apply::Live && kit.claims.has(Verb::Reconfigure);
-        let verb = if is_live { "reconfigure" } else { "render" };
         let look = |config: Value, applied: Value| {
             let words = [
                 format!("config={config}"),
                 format!("appliedConfig={applied}"),
             ];
             let words = words.each_ref().map(String::as_str);
-            if !is_live {
+            if verb == Verb::Render {
                 return rendered(kit, &member, &words);
             }
-            let answer = until_done_with(kit, &member, Verb::Reconfigure, &words)?;
+            let answer = until_done_with(kit, &member, verb, &words)?;
             Ok(answer.result.output.unwrap_or_default()["values"].take())
         };
         let before = look(json!({}), json!({}))?;
-        let mut answers = vec![];
-        for value in other_values(setting) {
-            let with = look(json!({key: value}), json!({}));
-            let after = look(json!({}), json!({key: value}))?;
-            ensure!(
-                after == before,
-                "{key} was {value} and is taken back, and {verb} answers otherwise than before: {before} became {after}"
+        let settings = kit.claims.manifest.config.iter();
+        for (key, setting) in settings.filter(|(_, setting)| verb_of(setting) == Some(verb)) {
+            let fault = without_effect(key, setting, &before, look)?;
+            faults.extend(
+                fault.map(|fault| format!("{key} has no effect on {}: {fault}", verb.name())),
             );
-            // An engine may refuse a value, or lower it to what it had; not all of them.
-            answers.push(match with {
-                Ok(with) if with != before => continue 'settings,
-                Ok(_) => format!("{verb} answers the same with {value}"),
-                Err(error) => format!("{value}: {error:#}"),
-            });
-        }
-        if answers.is_empty() {
-            say(&format!("      not tried, for want of an example: {key}"));
-        } else {
-            faults.push(format!("{key} has no effect: {}", answers.join(", ")));
         }
     }
     ensure!(faults.is_empty(), "{}", faults.join("; "));
     Ok(())
+}
+
+/// What came of each value, if none changes the answer `before`. `look` is given the wanted and the applied settings.
+fn without_effect(
+    key: &str,
+    setting: &Setting,
+    before: &Value,
+    look: impl Fn(Value, Value) -> Result<Value>,
+) -> Result<Option<String>> {
+    let mut answers = vec![];
+    for value in other_values(setting) {
+        let with = look(json!({key: value}), json!({}));
+        let after = look(json!({}), json!({key: value}))?;
+        ensure!(
+            after == *before,
+            "{key} was {value} and is taken back, and something stays: {before} became {after}"
+        );
+        // An engine may refuse a value, or lower it to what it had; not all of them.
+        answers.push(match with {
+            Ok(with) if with != *before => return Ok(None),
+            Ok(_) => format!("{value} changes nothing"),
+            Err(error) => format!("{value}: {error:#}"),
+        });
+    }
+    if answers.is_empty() {
+        say(&format!("      not tried, for want of an example: {key}"));
+    }
+    Ok((!answers.is_empty()).then(|| answers.join(", ")))
 }
 
 /// Allowed values that are not the default, the mildest first.
@@ -264,6 +282,21 @@ fn live_values(kit: &Kit) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_setting_needs_one_value_that_has_an_effect_and_leaves_nothing_behind() {
+        let setting =
+            serde_norway::from_str("{type: string, enum: [a, b, c], default: a}").unwrap();
+        let judge = |look: fn(Value, Value) -> Result<Value>| {
+            without_effect("k", &setting, &json!({}), look)
+        };
+        assert_eq!(judge(|wanted, _| Ok(wanted)).unwrap(), None);
+        let ignored = judge(|_, _| Ok(json!({}))).unwrap();
+        assert_eq!(ignored.unwrap(), "b changes nothing, c changes nothing");
+        let refused = judge(|wanted, _| wanted["k"].is_null().then_some(wanted).context("no"));
+        assert_eq!(refused.unwrap().unwrap(), "b: no, c: no");
+        assert!(judge(|_, applied| Ok(applied)).is_err());
+    }
 
     #[test]
     fn values_to_try_are_allowed_and_not_the_default() {
