@@ -18,6 +18,27 @@ pub fn now_milliseconds() -> Result<u64> {
     Ok(now.as_millis().try_into()?)
 }
 
+fn condition(object: &Value, kind: &str) -> Option<(String, String, String)> {
+    let generation = &object["metadata"]["generation"];
+    let conditions = object["status"]["conditions"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    conditions
+        .iter()
+        .find(|condition| {
+            condition["type"] == kind && condition["observedGeneration"] == *generation
+        })
+        .map(|condition| {
+            (
+                text(&condition["status"]),
+                text(&condition["reason"]),
+                text(&condition["message"]),
+            )
+        })
+}
+
 /// A Database under test.
 #[derive(Clone, Debug)]
 pub struct Database {
@@ -99,25 +120,7 @@ impl Database {
     /// A condition's `(status, reason, message)` for the present generation; `None` while it is of
     /// an older one.
     pub fn condition(&self, kind: &str) -> Result<Option<(String, String, String)>> {
-        let object = self.get()?;
-        let generation = &object["metadata"]["generation"];
-        let conditions = object["status"]["conditions"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        Ok(conditions
-            .iter()
-            .find(|condition| {
-                condition["type"] == kind && condition["observedGeneration"] == *generation
-            })
-            .map(|condition| {
-                (
-                    text(&condition["status"]),
-                    text(&condition["reason"]),
-                    text(&condition["message"]),
-                )
-            }))
+        Ok(condition(&self.get()?, kind))
     }
 
     /// Waits until it is Ready with this many members and nothing is in progress.
@@ -127,18 +130,15 @@ impl Database {
             LIMIT,
             || {
                 let object = self.get()?;
-                let is = |kind: &str, status: &str| -> Result<bool> {
-                    Ok(self
-                        .condition(kind)?
-                        .is_some_and(|(present, _, _)| present == status))
-                };
+                let is =
+                    |kind, status: &str| condition(&object, kind).is_some_and(|it| it.0 == status);
                 let count = object["status"]["readyMembers"] == format!("{members}/{members}");
                 // An obstacle, such as a restart that the engine does not allow, leaves it Ready
                 // and makes it Degraded.
                 let is_done = count
-                    && is("Ready", "True")?
-                    && is("Progressing", "False")?
-                    && is("Degraded", "False")?;
+                    && is("Ready", "True")
+                    && is("Progressing", "False")
+                    && is("Degraded", "False");
                 if is_done {
                     Ok(Some(()))
                 } else {
@@ -213,6 +213,11 @@ impl Database {
     /// Starts the application's pod anew, on another node than this one.
     pub fn start_client_away_from(&self, image: &str, node: &str) -> Result<()> {
         self.place_client(image, "NotIn", node)
+    }
+
+    /// Whether the application's pod is there, on another node than this one.
+    pub fn has_client_away_from(&self, node: &str) -> bool {
+        self.node_of(&self.client).is_ok_and(|its| its != node)
     }
 
     /// Starts the application's pod anew, on this node.

@@ -129,7 +129,10 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 fn measure(arguments: &Arguments, kubectl: &Kubectl, profile: &Profile) -> Result<()> {
     let database = Database::new(kubectl, &format!("db-{}", profile.class), profile);
-    database.create()?;
+    let mut manifest = database.manifest(profile.members);
+    // An engine may keep a file of its log for every change of leader, until much has been written.
+    manifest["spec"]["storage"]["size"] = json!("2Gi");
+    kubectl.apply(&manifest.to_string())?;
     database.wait_ready(profile.members)?;
     if !database.has_failover()? {
         println!("{}: has no leader, or keeps it", profile.class);
@@ -202,7 +205,9 @@ pub fn lose_leaders_node(cluster: &str, database: &Database, first: u32) -> Resu
 fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) -> Result<Round> {
     let leader = database.leader()?.context("nobody leads")?;
     let node = database.node_of(&leader)?;
-    database.start_client_away_from(&client_image()?, &node)?;
+    if !database.has_client_away_from(&node) {
+        database.start_client_away_from(&client_image()?, &node)?;
+    }
     database.start_writing(first)?;
     let written = |more: usize| {
         wait_for("more records", LIMIT, || {

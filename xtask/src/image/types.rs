@@ -3,6 +3,7 @@
 //!
 //! Invariant: the table claims what was run, and nothing of an image that changed since.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
@@ -100,7 +101,7 @@ fn path(store: &Store) -> PathBuf {
 
 fn text(store: &Store) -> Result<String> {
     let mut text = HEAD.to_owned();
-    let mut failures = String::new();
+    let (mut failures, mut run) = (String::new(), vec![]);
     let folder = store.checkout().join("images");
     for source in source::all(store)?
         .iter()
@@ -152,11 +153,31 @@ fn text(store: &Store) -> Result<String> {
             count("notClaimed"),
         )?;
         failures.extend(outcomes.iter().filter_map(|outcome| remark(name, outcome)));
+        let checks = outcomes.iter().filter_map(|it| it["check"].as_str());
+        run.push((name.clone(), checks.map(str::to_owned).collect()));
+    }
+    let lacking = lacking(&run);
+    if !lacking.is_empty() {
+        write!(
+            text,
+            "\n## Checks that came after a type's run\n\nIts level is by the others.\n\n{lacking}"
+        )?;
     }
     if !failures.is_empty() {
         write!(text, "\n## What did not pass at once\n\n{failures}")?;
     }
     Ok(text)
+}
+
+/// A line for each check that the results of some types have, with the types whose results have not.
+fn lacking(run: &[(String, BTreeSet<String>)]) -> String {
+    let all: BTreeSet<_> = run.iter().flat_map(|(_, checks)| checks).collect();
+    let lines = all.into_iter().filter_map(|check| {
+        let without = run.iter().filter(|(_, checks)| !checks.contains(check));
+        let types: Vec<_> = without.map(|(name, _)| name.as_str()).collect();
+        (!types.is_empty()).then(|| format!("- `{check}`: {}\n", types.join(", ")))
+    });
+    lines.collect()
 }
 
 /// As the kit counts it: something was proven, and nothing failed or was left untested, there and
@@ -192,6 +213,18 @@ mod tests {
         assert_eq!(said(&completed(passed.clone(), &passed).unwrap()), None);
         assert_eq!(completed(passed, &failed).unwrap(), failed);
         assert!(completed(failed, &run("b", "passed", "")).is_err());
+    }
+
+    #[test]
+    fn a_check_that_a_type_has_not_had_is_told() {
+        let had = |name: &str, checks: &[&str]| {
+            (
+                name.to_owned(),
+                checks.iter().map(|&it| it.to_owned()).collect(),
+            )
+        };
+        let run = [had("acme", &["old"]), had("other", &["old", "new"])];
+        assert_eq!(lacking(&run), "- `new`: acme\n");
     }
 
     #[test]
