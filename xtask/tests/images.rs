@@ -6,14 +6,8 @@ use std::process::Command;
 
 /// Lines of an image: manifest, Containerfile, verbs, tests and README.
 const LINES: usize = 600;
-/// Those that have more, for the reasons in ADR 17.
-const LONGER: &[(&str, usize)] = &[
-    ("cassandra", 800),
-    ("elasticsearch", 800),
-    ("kafka", 840),
-    ("opensearch", 805),
-    ("postgresql", 910),
-];
+/// One that has more says how many in its README, after these words, and why (ADR 17).
+const TOLD: &str = "The folder has ";
 const COLUMNS: usize = 100;
 /// Generated, the same in all images, or in the place of an engine that cannot be had.
 const NOT_COUNTED: &[&str] = &[
@@ -57,8 +51,11 @@ fn images_are_short_and_so_are_their_lines() {
         wide.join("\n")
     );
     let limit = |image: &str| {
-        let longer = LONGER.iter().find(|(name, _)| *name == image);
-        longer.map_or(LINES, |(_, lines)| *lines)
+        let readme = fs::read_to_string(root.join("images").join(image).join("README.md")).unwrap();
+        let told = readme
+            .split_once(TOLD)
+            .and_then(|(_, rest)| rest.split_once(" lines, as "));
+        told.map_or(LINES, |(lines, _)| lines.parse().unwrap())
     };
     lines.retain(|image, count| *count > limit(image));
     assert!(lines.is_empty(), "too long: {lines:?}");

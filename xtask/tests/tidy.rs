@@ -64,20 +64,8 @@ const IMPURE: &[&str] = &[
     "kube::Api<",
 ];
 
-const ENGINES: &[&str] = &[
-    "cassandra",
-    "consul",
-    "couchbase",
-    "elasticsearch",
-    "opensearch",
-    "kafka",
-    "mongodb",
-    "postgres",
-    "postgresql",
-    "rabbitmq",
-    "redis",
-    "zookeeper",
-];
+const ENGINES: &str = "cassandra consul couchbase elasticsearch kafka mongodb opensearch postgres postgresql \
+                       rabbitmq redis zookeeper";
 
 /// Where engines may be named: their images, data and promises of tests, and text for people.
 const ENGINES_ALLOWED: &[&str] = &[
@@ -270,7 +258,7 @@ fn no_engine_is_named_outside_its_image() {
             let words = lower.split(|c: char| !c.is_ascii_alphanumeric());
             findings.extend(
                 words
-                    .filter(|word| ENGINES.contains(word))
+                    .filter(|word| ENGINES.split(' ').any(|engine| engine == *word))
                     .map(|word| format!("{name}:{}: {word}", number + 1)),
             );
         }

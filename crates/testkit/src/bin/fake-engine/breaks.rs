@@ -81,28 +81,29 @@ pub fn run(call: &Call, verb: Verb) -> Outcome {
         Verb::CanDisrupt if breaks("allows-nothing") => {
             outcome.1.output = Some(json!({"allowed": []}));
         }
-        Verb::Reconfigure if breaks("live-by-restart") => {
-            if let Some(output) = &mut outcome.1.output {
-                output["pendingRestart"] = json!(["greeting"]);
-            }
-        }
-        Verb::Reconfigure if breaks("ignores-a-live-setting") => {
-            if let Some(output) = &mut outcome.1.output {
-                output["values"]["maxClients"] = json!("100");
-            }
-        }
-        Verb::Reconfigure if breaks("keeps-settings") => {
-            let kept = call.data.join("kept-settings");
-            if !call.request.config.is_empty() {
-                drop(fs::write(&kept, json!(call.request.config).to_string()));
-            }
-            if let (Some(output), Ok(text)) = (&mut outcome.1.output, fs::read_to_string(kept)) {
-                output["values"] = Value::from(text);
-            }
-        }
+        Verb::Reconfigure => break_reconfigure(call, outcome.1.output.as_mut()),
         _ => {}
     }
     outcome
+}
+
+fn break_reconfigure(call: &Call, output: Option<&mut Value>) {
+    let Some(output) = output else { return };
+    if breaks("live-by-restart") {
+        output["pendingRestart"] = json!(["greeting"]);
+    }
+    if breaks("ignores-a-live-setting") {
+        output["values"]["maxClients"] = json!("100");
+    }
+    if breaks("keeps-settings") {
+        let kept = call.data.join("kept-settings");
+        if !call.request.config.is_empty() {
+            drop(fs::write(&kept, json!(call.request.config).to_string()));
+        }
+        if let Ok(text) = fs::read_to_string(kept) {
+            output["values"] = Value::from(text);
+        }
+    }
 }
 
 fn has_joined(call: &Call) -> bool {
