@@ -1,6 +1,6 @@
 //! Settings: each has an effect, with every value that the manifest allows the database serves, and nothing stays of one that is taken back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_standard::config::{Apply, Setting, SettingType};
@@ -115,7 +115,9 @@ fn other_values(setting: &Setting) -> Vec<String> {
     let all = (setting.example.iter().chain(&setting.allowed).cloned())
         .chain(near.map(|number| written(setting, number)))
         .chain(ends(setting).into_iter().flatten());
+    let mut seen = BTreeSet::new();
     all.filter(|value| setting.check(value).is_ok() && !setting.is_same(None, Some(value)))
+        .filter(|value| seen.insert(value.clone()))
         .collect()
 }
 
