@@ -280,6 +280,28 @@ fn a_write_without_a_majority_is_not_acknowledged() {
 }
 
 #[test]
+fn a_newcomer_has_no_say_before_it_has_the_writes_of_before() {
+    let mut bench = Bench::new(17_109, false);
+    bench.start(1);
+    let peer =
+        |index: usize| json!({"member": format!("x-{index}"), "address": bench.address(index)});
+    for (offset, is_member) in [(0, false), (1, true)] {
+        let message = json!({
+            "term": 1, "leader": "x-0", "uid": "u1", "version": 3, "newest": 2,
+            "members": {"e1": peer(0), "e2": peer(1), "e3": peer(2)},
+            "offset": offset, "offsetTerm": offset, "record": {"term": 1, "key": "k", "value": "1"},
+        });
+        assert!(
+            bench
+                .ask(1, &format!("APPEND {message}"))
+                .starts_with("HOLDS")
+        );
+        let info: Value = serde_json::from_str(&bench.ask(1, "INFO")).unwrap();
+        assert_eq!(info["joined"], is_member, "with {} of 2 writes", offset + 1);
+    }
+}
+
+#[test]
 fn a_member_that_left_is_never_started_again() {
     let mut bench = Bench::new(17_103, false);
     bench.found();

@@ -130,6 +130,7 @@ fn bring_up(engine: &Engine, peer: &Peer, own: &str) -> Option<()> {
                 "term": state.cluster.term, "leader": own, "members": state.cluster.members,
                 "version": state.cluster.version, "uid": state.cluster.uid,
                 "offset": offset, "offsetTerm": state.records.term_at(offset), "record": record,
+                "newest": state.records.offset(),
             });
             (message, state.records.offset())
         };
@@ -164,16 +165,12 @@ pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<
         return Ok(format!("TERM {}", state.cluster.term));
     }
     let newer = term > state.cluster.term;
-    if newer || number("version") > state.cluster.version || state.cluster.uid.is_empty() {
+    if newer || state.cluster.uid.is_empty() {
         state.cluster.term = term;
-        state.cluster.voted_for = if newer {
-            None
-        } else {
-            state.cluster.voted_for.take()
-        };
+        if newer {
+            state.cluster.voted_for = None;
+        }
         uid.clone_into(&mut state.cluster.uid);
-        state.cluster.version = number("version");
-        state.cluster.members = serde_json::from_value(message["members"].clone())?;
         state.save()?;
     }
     if newer || !led {
@@ -181,6 +178,21 @@ pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<
     }
     state.leader = message["leader"].as_str().map(str::to_owned);
     state.heard = Instant::now();
+    let answer = append(state, message)?;
+    // Two newcomers are a majority of three: had they a say before they have the writes of before,
+    // one could elect the other without them.
+    let has_a_say = state.is_member() || state.records.offset() >= number("newest");
+    if has_a_say && (newer || number("version") > state.cluster.version) {
+        state.cluster.version = number("version");
+        state.cluster.members = serde_json::from_value(message["members"].clone())?;
+        state.save()?;
+    }
+    Ok(answer)
+}
+
+/// Takes the write in a leader's message, if the log is the leader's up to there.
+fn append(state: &mut State, message: &Value) -> std::io::Result<String> {
+    let number = |field: &str| message[field].as_u64().unwrap_or_default();
     let offset = number("offset");
     if state.records.offset() < offset {
         return Ok(format!("LACKS {}", state.records.offset()));
@@ -258,7 +270,9 @@ fn wins(engine: &Arc<Engine>, question: &str) -> bool {
 fn is_fit(state: &State, message: &Value) -> bool {
     let number = |field: &str| message[field].as_u64().unwrap_or_default();
     let candidate = message["candidate"].as_str().unwrap_or_default();
-    let known = state.cluster.id_of(candidate).is_some() && message["uid"] == *state.cluster.uid;
+    // A newcomer knows no members yet, and the one that it learns from may need its vote.
+    let may_stand = state.cluster.members.is_empty() || state.cluster.id_of(candidate).is_some();
+    let known = may_stand && message["uid"] == *state.cluster.uid;
     let own_offset = state.records.offset();
     let own = (state.records.term_at(own_offset), own_offset);
     known && number("term") >= state.cluster.term && (number("offsetTerm"), number("offset")) >= own
