@@ -37,6 +37,7 @@ binding:
 startup: {maxSeconds: 600}
 # Consul ends with 1 after a signal.
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [1]}
+poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}
 verbs:
   # Consul ends when it has left, and the verb goes on.

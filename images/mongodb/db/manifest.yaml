@@ -21,6 +21,7 @@ binding:
   uri: "mongodb://{username}:{password}@{hosts}/?authSource=admin&authMechanism=SCRAM-SHA-256\
     &w=majority"
 startup: {maxSeconds: 3600}
+poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001, scratch: [/tmp]}
 verbs: {found: {engine: running}}
 config:

@@ -19,6 +19,7 @@ binding:
   extra: {hosts: "{hosts}"}
 startup: {maxSeconds: 3600} # a minute or more for each 10 GB
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
+poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}
 # A fence waits for an engine that loads.
 verbs: {can-disrupt: {runsOn: leader}, fence: {timeoutSeconds: 5}, found: {engine: running}}

@@ -19,6 +19,9 @@ type Settings = [(String, String)];
 /// A text that no manifest can refuse, and no engine understands.
 const NONSENSE: &str = "no-such-value";
 
+/// Bytes that verbs are told of for a second try: an image may bound a setting by the volume, and the kit's are small.
+const LARGE_VOLUME: u64 = 8 << 30;
+
 /// Whether an engine took what it was given.
 #[derive(PartialEq, Eq)]
 enum Answer {
@@ -50,27 +53,38 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
         Apply::Live | Apply::Restart => Some(Verb::Render),
         Apply::Immutable => None,
     };
+    let volumes = kit.claims.manifest.volumes.iter();
+    let large_volumes: Vec<String> = volumes
+        .map(|volume| format!("resources.volumes.{}={LARGE_VOLUME}", volume.name))
+        .collect();
     let mut faults = vec![];
     for verb in [Verb::Render, Verb::Reconfigure] {
         if !kit.claims.has(verb) {
             continue;
         }
-        let look = |config: Value, applied: Value| {
+        let look_with = |more: &[String], config: Value, applied: Value| {
             let words = [
                 format!("config={config}"),
                 format!("appliedConfig={applied}"),
             ];
-            let words = words.each_ref().map(String::as_str);
+            let words: Vec<&str> = words.iter().chain(more).map(String::as_str).collect();
             if verb == Verb::Render {
                 return rendered(kit, &member, &words);
             }
             let answer = until_done_with(kit, &member, verb, &words)?;
             Ok(answer.result.output.unwrap_or_default()["values"].take())
         };
+        let look = |config, applied| look_with(&[], config, applied);
+        let look_with_room = |config, applied| look_with(&large_volumes, config, applied);
         let before = look(json!({}), json!({}))?;
         let settings = kit.claims.manifest.config.iter();
         for (key, setting) in settings.filter(|(_, setting)| verb_of(setting) == Some(verb)) {
-            let fault = without_effect(key, setting, &before, look)?;
+            let mut fault = without_effect(key, setting, &before, look)?;
+            if fault.is_some() {
+                let with_room = look_with_room(json!({}), json!({}))?;
+                fault = without_effect(key, setting, &with_room, look_with_room)?;
+                look(json!({}), json!({}))?;
+            }
             faults.extend(
                 fault.map(|fault| format!("{key} has no effect on {}: {fault}", verb.name())),
             );
