@@ -36,6 +36,7 @@ stop:
     - {signal: SIGINT, seconds: 60}
     - {signal: SIGQUIT, seconds: 5}
 security: {uid: 999, scratch: [/tmp], sharedMemoryBytes: 268435456} # shared by parallel queries
+poll: {seconds: 10} # more often would take over 1 % of a slow core
 verbs:
   can-disrupt: {runsOn: leader}
   acks: {timeoutSeconds: 120} # the first rule waits for a checkpoint
