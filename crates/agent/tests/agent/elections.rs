@@ -206,6 +206,25 @@ fn a_leader_whose_agent_hangs_is_ended_before_anybody_leads_again() {
     assert!(!is_alive(engine), "{}", group.members[first].log());
 }
 
+#[test]
+fn rare_polls_do_not_delay_the_end_of_an_engine_that_was_found_hung() {
+    let mut member = TestMember::new(VERBS);
+    member.edit_manifest(
+        "poll: {seconds: 1}",
+        "poll: {seconds: 600}\nelections: agent",
+    );
+    member.behave(
+        "health",
+        "result '{\"output\":{\"process\":\"hung\",\"ready\":false}}'; exit 0",
+    );
+    member.start();
+    member.show(&elected(view(1, false)));
+    member.post(&operation("found", Act::Verb(Verb::Found)));
+    member.wait("stopped as hung", || {
+        member.log().contains("hung three times")
+    });
+}
+
 /// Whoever ends a container, a node that is drained for example, waits for no lease.
 #[test]
 fn a_leader_that_ends_in_order_resigns() {

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_election::Order;
+use backlot_standard::manifest::Elections;
 use backlot_standard::request::Reason;
 use backlot_standard::result::{ClusterHealth, HealthOutput, ProcessHealth, RoleOutput};
 use backlot_standard::verb::Verb;
@@ -24,6 +25,8 @@ const STARTING_MS: (u64, u64) = (250, 1000);
 const CHANGING: Duration = Duration::from_secs(1);
 /// Pause between polls while an election waits for this member's position.
 const ELECTING: Duration = Duration::from_millis(250);
+/// Longest pause between polls of an engine in trouble where agents elect: writes may wait for the verdict.
+const TROUBLED: Duration = Duration::from_secs(5);
 /// Reasons of `health` that are passed on.
 const REASONS: usize = 16;
 /// Polls in a row without an answer after which what was known counts no more: a busy machine loses one.
@@ -105,7 +108,19 @@ fn pause(pilot: &Pilot, image: &Image, starting: &mut u64) -> Duration {
         CHANGING.min(settled)
     } else if state.is_degraded() {
         // People wait for the end of it.
-        settled / 3
+        (settled / 3).min(troubled(image))
+    } else if state.engine.hung_polls + state.engine.unready_polls > 0 {
+        troubled(image)
+    } else {
+        settled
+    }
+}
+
+/// Pause between polls that count towards a restart, or towards telling a follower anew whom to follow.
+fn troubled(image: &Image) -> Duration {
+    let settled = Duration::from_secs(u64::from(image.manifest.poll.seconds));
+    if image.manifest.elections == Elections::Agent {
+        settled.min(TROUBLED)
     } else {
         settled
     }
@@ -215,8 +230,7 @@ fn take_health(
             (0, None)
         };
         // Polls come faster while the engine starts: a busy machine gets the same time then.
-        let between =
-            Duration::from_secs(u64::from(image.manifest.poll.seconds)) * (HUNG_POLLS - 1);
+        let between = troubled(image) * (HUNG_POLLS - 1);
         let has_hung = engine
             .hung_since
             .is_some_and(|since| since.elapsed() >= between);
