@@ -33,7 +33,7 @@ startup: {maxSeconds: 1800}
 # It writes out what is in memory.
 stop: {sequence: [{signal: SIGTERM, seconds: 300}]}
 security: {uid: 1000, scratch: [/tmp]}
-poll: {seconds: 10}
+poll: {seconds: 20} # more often would take over 1 % of a slow core
 verbs:
   found: {engine: running, timeoutSeconds: 120, long: true}
   join: {timeoutSeconds: 90}
