@@ -147,13 +147,14 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
         bytes,
     };
     archive::write(&built)?;
+    // An image that a container uses stays: no failure.
     for old in archive::prune(store, &built)? {
-        // One that a container uses stays: no failure.
         engine
             .command(&["image", "rm", &format!("{repository}:{old}")])
             .output()?;
     }
-    process::capture(&mut engine.command(&["image", "prune", "--force", "--filter", "until=1h"]))?;
+    let unnamed = ["image", "prune", "--force", "--filter", "until=1h"];
+    engine.command(&unnamed).output()?;
     Ok(built)
 }
 
