@@ -147,15 +147,20 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
         bytes,
     };
     archive::write(&built)?;
-    // An image that a container uses stays: no failure.
-    for old in archive::prune(store, &built)? {
+    remove_older(store, &engine, &repository, &built)?;
+    Ok(built)
+}
+
+/// Removes earlier builds. An image that a container uses stays: no failure.
+fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built) -> Result<()> {
+    for old in archive::prune(store, built)? {
         engine
             .command(&["image", "rm", &format!("{repository}:{old}")])
             .output()?;
     }
     let unnamed = ["image", "prune", "--force", "--filter", "until=1h"];
     engine.command(&unnamed).output()?;
-    Ok(built)
+    Ok(())
 }
 
 /// The build context: the folder itself, or a copy of it with the workspace's programs in `bin/`.
