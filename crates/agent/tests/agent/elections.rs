@@ -213,13 +213,13 @@ fn rare_polls_do_not_delay_the_end_of_an_engine_that_was_found_hung() {
         "poll: {seconds: 1}",
         "poll: {seconds: 600}\nelections: agent",
     );
+    member.start_founded();
     member.behave(
         "health",
         "result '{\"output\":{\"process\":\"hung\",\"ready\":false}}'; exit 0",
     );
-    member.start();
-    member.show(&elected(view(1, false)));
-    member.post(&operation("found", Act::Verb(Verb::Found)));
+    // An operation that may change something is followed by a poll.
+    member.operate(&operation("again", Act::Verb(Verb::Found)));
     member.wait("stopped as hung", || {
         member.log().contains("hung three times")
     });
