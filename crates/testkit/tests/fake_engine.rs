@@ -298,6 +298,10 @@ fn a_newcomer_has_no_say_before_it_has_the_writes_of_before() {
         );
         let info: Value = serde_json::from_str(&bench.ask(1, "INFO")).unwrap();
         assert_eq!(info["joined"], is_member, "with {} of 2 writes", offset + 1);
+        let ballot =
+            json!({"term": 1, "candidate": "x-0", "uid": "u1", "offset": 2, "offsetTerm": 1});
+        let vote = bench.ask(1, &format!("VOTE {ballot}"));
+        assert_eq!(vote, "YES", "the member that it learns from needs its vote");
     }
 }
 

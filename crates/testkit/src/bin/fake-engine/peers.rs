@@ -181,7 +181,8 @@ pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<
     let answer = append(state, message)?;
     // Two newcomers are a majority of three: had they a say before they have the writes of before,
     // one could elect the other without them.
-    let has_a_say = state.is_member() || state.records.offset() >= number("newest");
+    let newest: u64 = serde_json::from_value(message["newest"].clone())?;
+    let has_a_say = state.is_member() || state.records.offset() >= newest;
     if has_a_say && (newer || number("version") > state.cluster.version) {
         state.cluster.version = number("version");
         state.cluster.members = serde_json::from_value(message["members"].clone())?;
