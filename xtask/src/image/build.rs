@@ -159,7 +159,9 @@ fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built)
             .output()?;
     }
     let unnamed = ["image", "prune", "--force", "--filter", "until=1h"];
-    engine.command(&unnamed).output()?;
+    if let Err(error) = process::capture(&mut engine.command(&unnamed)) {
+        eprintln!("earlier builds stay: {error:#}");
+    }
     Ok(())
 }
 
