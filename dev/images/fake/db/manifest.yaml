@@ -39,7 +39,7 @@ startup: {maxSeconds: 30}
 stop:
   sequence:
     - {signal: SIGTERM, seconds: 5}
-poll: {seconds: 1}
+poll: {seconds: 2} # every second would take 1 % of a slow core
 security:
   uid: 10001
 verbs:
