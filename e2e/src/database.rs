@@ -242,6 +242,11 @@ impl Database {
 
     fn start_client_with(&self, image: &str, affinity: &Value) -> Result<()> {
         let name = &self.client;
+        let image = if self.profile.client_needs_own_image() {
+            self.get()?["status"]["image"].clone()
+        } else {
+            json!(image)
+        };
         let pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",

@@ -132,13 +132,19 @@ impl Profile {
         std::fs::read_to_string(folder.join(name)).ok()
     }
 
-    /// The client script of the type: `write FROM TO`, `verify FROM TO`; it reads the binding in
+    /// The type's client as a shell script: `write FROM TO`, `verify FROM TO`; it reads the binding in
     /// `/bindings/db`.
     pub fn client(&self) -> Result<String> {
-        let path = checkout()
-            .join("images")
-            .join(&self.class)
-            .join("test/client");
-        std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
+        if self.client_needs_own_image() {
+            return Ok(r#"exec /db/test/workload "$@""#.to_owned());
+        }
+        let script = self.script("client");
+        script.with_context(|| format!("images/{}/test/client cannot be read", self.class))
+    }
+
+    /// Whether `test/client` is no shell script, but the image's own workload in Python, which needs its libraries.
+    pub fn client_needs_own_image(&self) -> bool {
+        let script = self.script("client");
+        script.is_some_and(|script| script.starts_with("#!/usr/bin/python"))
     }
 }
