@@ -95,8 +95,13 @@ fn kill(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
 
 /// The kernel kills the engine, or the whole container.
 fn fill_memory(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
-    // Else it would choose `tail`.
-    let act = "for one in $engine; do echo 1000 >/proc/$one/oom_score_adj; done; tail /dev/zero";
+    // The kernel chooses the largest process, so many small ones take the memory, each until the engine is gone.
+    let act = "for one in $engine; do echo 1000 >/proc/$one/oom_score_adj && break; done
+        for _ in $(seq 500); do
+            kill -0 $one || break
+            head -c 3M /dev/zero | tail -c 3M | while kill -0 $one; do sleep 1; done &
+            sleep 0.05
+        done >/dev/null 2>&1";
     restart_by(database, &victim(database)?, act)
 }
 
