@@ -300,7 +300,7 @@ impl Database {
                     record=$((record + 1))
                 fi
                 sleep 0.02
-            done' >/tmp/writer; setsid sh /tmp/writer >/dev/null 2>&1 &"
+            done' >/tmp/writer; setsid flock /tmp/writing sh /tmp/writer >/dev/null 2>&1 &"
         );
         let name = &self.client;
         let exec = ["exec", "-i", name, "--", "sh", "-c", &script];
@@ -334,8 +334,9 @@ impl Database {
     /// Ends the writing; answers what was written.
     pub fn stop_writing(&self) -> Result<Vec<(u64, u32)>> {
         let name = &self.client;
-        self.kubectl
-            .run(&["exec", name, "--", "touch", "/tmp/stop"])?;
+        // A writer that is still there when the next one starts would go on beside it.
+        let stop = "touch /tmp/stop; flock -w 150 /tmp/writing true";
+        self.kubectl.run(&["exec", name, "--", "sh", "-c", stop])?;
         self.written()
     }
 
