@@ -115,6 +115,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let cluster = local_cluster(&arguments.install.cluster)?;
     install::install(&cluster, &arguments.install.types)?;
     let kubectl = kubectl(&cluster, NAMESPACE);
+    // Records that a failed run has left would stand in for lost ones.
+    kubectl.remove_namespace()?;
     kubectl.make_namespace()?;
     println!(
         "| Type | The leader's | Rounds | With another leader | Seconds without writes: least, p50, p99, most \
