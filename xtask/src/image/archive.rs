@@ -43,6 +43,12 @@ impl Built {
         format!("{}@{}", self.repository(), self.digest)
     }
 
+    /// `localhost/backlot/NAME:HASH`, the only tag that always means this build: the version's tag
+    /// goes to whatever any checkout of the machine has built last.
+    pub fn by_content(&self) -> String {
+        format!("{}:{}", self.repository(), self.hash)
+    }
+
     /// `localhost/backlot/NAME`.
     pub fn repository(&self) -> String {
         repository(&self.name)

@@ -88,7 +88,7 @@ pub fn conform(
         let built = build_source(store, &source.for_tests())?;
         engine.give(&built)?;
         let results = store.checkout().join("target/conform").join(name);
-        let mut command = kit.command(&built.reference, &results, arguments);
+        let mut command = kit.command(&built.by_content(), &results, arguments);
         let extra = source.folder.join("test/extra");
         if extra.is_file() {
             packages::ensure(&[("jq", "jq")])?;

@@ -243,9 +243,8 @@ fn make(engine: &Engine, fake: &Built, folder: &Path, trial: &Trial) -> Result<S
         "10001:10001"
     };
     let text = format!(
-        "FROM {}:{}\nUSER 0\nENV FAKE_BREAKS={}\n{}\nUSER {user}\n",
-        fake.repository(),
-        fake.hash,
+        "FROM {}\nUSER 0\nENV FAKE_BREAKS={}\n{}\nUSER {user}\n",
+        fake.by_content(),
         trial.rule,
         trial.lines
     );

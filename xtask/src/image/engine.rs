@@ -104,7 +104,7 @@ impl Engine {
     /// Makes sure that the store has a built image under its content hash; the store may be younger
     /// than the archive.
     pub fn give(&self, built: &Built) -> Result<()> {
-        let by_content = format!("{}:{}", built.repository(), built.hash);
+        let by_content = built.by_content();
         if !self.has(&by_content)? {
             process::capture(
                 self.command_with_policy(&["load", "--quiet", "--input"])
