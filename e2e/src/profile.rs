@@ -35,6 +35,12 @@ pub struct Profile {
     /// by themselves.
     #[serde(default)]
     pub damage: Option<String>,
+    /// A mask that leaves the records 1 to 10 only, where the type applies masks.
+    #[serde(default)]
+    pub mask: Option<String>,
+    /// How its data is backed up, by the image's manifest.
+    #[serde(skip)]
+    pub backup: Option<backlot_standard::backup::Backup>,
     /// What the demo shows with this type; types that show nothing are left out of it.
     #[serde(default)]
     pub demo: Vec<DemoStep>,
@@ -100,6 +106,7 @@ impl Profile {
             class: class.to_owned(),
             live,
             restart,
+            backup: manifest.backup,
             ..profile
         })
     }

@@ -35,6 +35,7 @@ election:
 member: election standard
 agent: election member standard
 kubeio:
+mover: api standard
 operator: api core kubeio standard
 conform: api operator standard testkit
 cli: api conform core standard

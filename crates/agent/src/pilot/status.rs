@@ -14,6 +14,7 @@ use ring::digest::{Context, SHA256};
 use crate::hex;
 use crate::pilot::Pilot;
 use crate::pilot::state::fresh;
+use crate::pilot::tasks::spool;
 
 /// Operations shown.
 const OPERATIONS: usize = 8;
@@ -109,7 +110,9 @@ impl Pilot {
             health: manifest.and_then(|manifest| fresh(state.health.as_ref(), manifest).cloned()),
             config: ConfigStatus {
                 applied_generation: running.then_some(state.session.applied_generation),
-                pending_restart: state.session.pending_restart.clone(),
+                pending_restart: (state.session.pending_restart.iter().cloned())
+                    .chain(spool::needs_restart(&state).then(|| "backup.logArchive".to_owned()))
+                    .collect(),
                 applied: if running {
                     state.session.applied.clone()
                 } else {
@@ -135,6 +138,8 @@ impl Pilot {
             nearly_full: (state.usage.iter())
                 .filter_map(|(volume, usage)| Some((volume.clone(), usage.step?)))
                 .collect(),
+            restored: state.history.restored,
+            log: state.log,
             blocked: state.blocked.clone().or_else(|| state.no_vote.clone()),
             operations: self.recent_operations(),
         }

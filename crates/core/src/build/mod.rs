@@ -2,6 +2,7 @@
 //! write them in YAML.
 
 mod binding;
+mod mover;
 mod network_policy;
 mod pod;
 mod secret;
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 use crate::wanted::Wanted;
 
 pub use binding::binding;
+pub use mover::mover_pod;
 pub use network_policy::network_policy;
 pub use pod::{MemberPod, inspection_pod, pod};
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};

@@ -16,7 +16,7 @@ use crate::adoption::has_older_volume;
 use crate::cluster::Group;
 use crate::plan::{Event, Plan};
 use crate::reason::{Activity, creating, stuck, working};
-use crate::{founding_record, names};
+use crate::{founding_record, names, protection};
 
 /// How long a leader may go without hearing a majority: longer than a busy node holds up a process, short
 /// enough for a new leader within seconds.
@@ -207,6 +207,12 @@ fn operate(
             message: format!("{name} founded {title}"),
         });
         return working("Founded", format!("{name} founded {title}"));
+    }
+    let holds_data = group.record.component == group.wanted.manifest.bound_component();
+    if let Some(restore) =
+        protection::awaited(&group.snapshot.database, status).filter(|_| holds_data)
+    {
+        return restore;
     }
     let founding = working("Founding", format!("{name} founds {title}"));
     if !is_recorded_on_secret(group, founder) {

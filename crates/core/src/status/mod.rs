@@ -15,6 +15,7 @@ use kube::ResourceExt;
 use crate::build::has_leader;
 use crate::names;
 use crate::plan::{Activity, ActivityKind, Plan};
+use crate::protection::{PROTECTED, RESTORED};
 use crate::reason::{creating, is_unapplied, working};
 use crate::routes;
 use crate::snapshot::Snapshot;
@@ -227,7 +228,7 @@ fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
 }
 
 /// Conditions with times: a time changes only with its status. Conditions of types that are not judged
-/// now are unknown.
+/// now are unknown, but for those that [`crate::protection`] judges.
 fn conditions(
     previous: &[Condition],
     verdicts: Vec<Verdict>,
@@ -261,7 +262,10 @@ fn conditions(
                 .iter()
                 .any(|condition| condition.type_ == known.type_)
         })
-        .map(|known| unjudged(known, generation, now))
+        .map(|known| match &*known.type_ {
+            PROTECTED | RESTORED => known.clone(),
+            _ => unjudged(known, generation, now),
+        })
         .collect::<Vec<_>>();
     conditions.extend(kept);
     conditions
@@ -287,7 +291,7 @@ fn unjudged(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condi
 /// read less.
 const LONGEST_MESSAGE: usize = 1024;
 
-fn truncate(message: &str) -> String {
+pub(crate) fn truncate(message: &str) -> String {
     // People see it in a column.
     let mut message = message.replace(['\n', '\r'], " ");
     if message.len() > LONGEST_MESSAGE {

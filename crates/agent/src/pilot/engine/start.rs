@@ -17,6 +17,7 @@ use crate::pilot::engine::render;
 use crate::pilot::image::Image;
 use crate::pilot::marks::STARTED;
 use crate::pilot::state::{COPIED_IN, LAST_GOOD, Session, State, verb_failed};
+use crate::pilot::tasks::spool;
 use crate::pilot::verb::directory::CallDirectory;
 use crate::pilot::verb::request::Call;
 use crate::pilot::{Pilot, base_env, disk};
@@ -200,6 +201,7 @@ impl Pilot {
                 config::members_key(&held.view),
             )
         };
+        let spools = spool::make(self).await;
         let mut call = Call::own(Verb::Render, &self.hello.boot_id, 1, self.start_reason());
         call.founding = founding;
         let election = self.state.borrow().election.clone();
@@ -230,6 +232,7 @@ impl Pilot {
                 boot_id: self.hello.boot_id.clone(),
                 starts,
                 founding,
+                spools,
                 told: settings.clone(),
                 applied: settings,
                 durability,

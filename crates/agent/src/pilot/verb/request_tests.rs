@@ -38,6 +38,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         digest: String::new(),
         cluster_uid: "uid".to_owned(),
         cluster_name: "m".to_owned(),
+        log_archive: false,
         engine_name: "m-1a".to_owned(),
         groups: vec![GroupView {
             component: "data".to_owned(),
@@ -87,6 +88,7 @@ fn request(view: &ClusterView, manifest: &Manifest, call: &Call) -> Option<Reque
             incarnation: "i0".to_owned(),
         },
         history: VolumeHistory {
+            restored: false,
             started: true,
             founded: false,
         },
