@@ -56,7 +56,7 @@ pub struct BackupStoreSpec {
     /// Namespaces that may restore backups of others. Each may restore its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Copying>,
-    /// How many backups are written at the same time; others wait.
+    /// How many backups are written at the same time, of one namespace one fewer; others wait.
     #[serde(default = "four")]
     #[schemars(range(min = 1, max = 100))]
     pub at_once: u32,

@@ -43,7 +43,7 @@ pub enum Task {
     Restore(Cluster, Choice),
     /// Have a member check its data.
     Verify(Cluster),
-    /// Store the logs of these clusters, for ever.
+    /// Store the logs of these clusters, until that fails for long.
     Archive(Vec<Cluster>),
 }
 
@@ -144,7 +144,7 @@ pub enum Outcome {
     Taken {
         /// What it is.
         taken: Box<Taken>,
-        /// Snapshots of the cluster that are left; absent when none were to be removed, or too many are left to name.
+        /// Snapshots of the cluster that are left; absent when they are not known, or too many to name.
         kept: Option<Vec<String>>,
         /// Why old ones could not be removed.
         warning: Option<String>,
@@ -153,6 +153,8 @@ pub enum Outcome {
     Restored(Restored),
     /// The data is sound.
     Verified,
-    /// Why not.
+    /// The engine says that it is not.
+    Damaged(String),
+    /// Why the work was not done.
     Failed(String),
 }

@@ -43,7 +43,7 @@ pub const REVISION: &str = "backlot.dev/revision";
 pub const SCHEDULED: &str = "backlot.dev/scheduled";
 /// On a Database that the operator made to try a backup: name of the Database whose backup it is.
 pub const VERIFIES: &str = "backlot.dev/verifies";
-/// On a mover's pod: which work it does.
+/// On a mover's pod: which work it does; as an annotation, the Secret that has it.
 pub const JOB: &str = "backlot.dev/job";
 /// On a mover's pod: name of the BackupStore.
 pub const STORE: &str = "backlot.dev/store";

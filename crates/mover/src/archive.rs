@@ -1,82 +1,121 @@
 //! Brings logs from members' spools into the store, every minute.
 //!
-//! Invariants: a member lets a segment go only when the store has given it back; where copies of a segment
-//! differ, the leader's counts and none that was stored is lost; a mark names a segment that is stored.
+//! Invariants: a member lets a segment go only when the store has given back the same bytes; where copies of a
+//! segment differ the leader's counts, but none replaces what a mark has covered; a mark names a segment that is stored.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::job::Cluster;
 use backlot_standard::backup::{RotateLogOutput, is_segment_name};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde_json::json;
+use tokio::sync::Semaphore;
 
-use crate::log::{Log, Mark, Segments};
+use crate::log::{Log, Mark};
 use crate::member::Member;
+use crate::repository::Repository;
 use crate::{Site, Surroundings, sentence};
 
 /// How much of the newest writes is in no store, at most.
 const PAUSE: Duration = Duration::from_mins(1);
-/// Pause after a failure, which is mostly a cluster that starts or elects.
-const AGAIN: Duration = Duration::from_secs(10);
+/// Pause after the first failures, which are mostly of a cluster that starts or elects.
+const AGAIN: Duration = Duration::from_secs(5);
+const QUICK_TRIES: u32 = 6;
+/// Failures in a row after which the archiver ends: the next one has the keys as they are then.
+const MOST_FAILURES: u32 = 20;
 
-/// Archives for ever. Each cluster has a thread, so that none waits for another.
-pub fn run(clusters: &[Cluster], around: &impl Surroundings) -> ! {
-    std::thread::scope(|scope| {
-        for cluster in clusters {
-            scope.spawn(move || keep(cluster, around));
-        }
-    });
-    loop {
-        around.pause(PAUSE);
-    }
+/// For work that holds a segment several times over in memory, or derives a key.
+static ROOM: Semaphore = Semaphore::const_new(3);
+
+fn with_room<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let _room = futures::executor::block_on(ROOM.acquire())?;
+    work()
 }
 
-fn keep(cluster: &Cluster, around: &impl Surroundings) -> ! {
-    let mut last = None;
+/// Archives until one cluster has failed for long, and answers why. Each has a thread, so that none waits for another.
+pub fn run(clusters: &[Cluster], around: &'static impl Surroundings) -> anyhow::Error {
+    let (failed, failure) = mpsc::channel();
+    for cluster in clusters {
+        let (cluster, failed) = (cluster.clone(), failed.clone());
+        std::thread::spawn(move || failed.send(keep(&cluster, around)));
+    }
+    drop(failed);
+    failure.recv().unwrap_or_else(anyhow::Error::from)
+}
+
+/// Archives the log of one cluster until that has failed for long.
+pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
+    let (mut last, mut is_proven, mut failures) = (None, false, 0);
     loop {
-        let done = around
-            .site(cluster)
-            .and_then(|site| round(&site, last.as_ref(), || around.now()));
-        around.pause(match done {
-            Ok(mark) => {
-                last = Some(mark);
-                PAUSE
+        let done = around.site(cluster).and_then(|site| {
+            if !is_proven {
+                // With a wrong password all would be stored and read back, and be of use to nobody.
+                with_room(|| Repository::open(&site))?.context("the first backup has not begun")?;
+                last = Log::of(&site, &site.uid)?.marks(0)?.pop();
+                is_proven = true;
+            }
+            round(&site, last.as_ref(), || around.now())
+        });
+        match done {
+            Ok(mark) => (last, failures) = (Some(mark), 0),
+            Err(error) if failures == MOST_FAILURES => {
+                return error.context(cluster.repository.clone());
             }
             Err(error) => {
+                failures += 1;
                 let error = sentence(&error);
                 tracing::warn!(
                     database = cluster.repository,
                     error,
                     "the log is not stored"
                 );
-                AGAIN
             }
+        }
+        around.pause(if (1..=QUICK_TRIES).contains(&failures) {
+            AGAIN
+        } else {
+            PAUSE
         });
     }
 }
 
-/// Stores what members have, and answers how far the log is stored now; `last` is the answer before.
+/// Stores what members have, and answers how far the log is stored now; `last` is the newest mark so far.
 pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> Result<Mark> {
     let log = Log::of(site, &site.uid)?;
     let time = now().as_second();
-    let mut rotated = rotate(site, false);
-    let mut drained = drain(site, &log, rotated.as_ref().ok().map(|it| it.0), &now);
-    let is_stored =
-        |segment: &str| Ok::<_, anyhow::Error>(log.segments(segment)?.contains_key(segment));
-    // An idle engine names a segment that may be of before the spool, or of another store.
-    if drained.is_ok()
-        && rotated
-            .as_ref()
-            .is_ok_and(|it| is_stored(&it.1).is_ok_and(|is| !is))
-    {
-        rotated = rotate(site, true);
-        drained = drain(site, &log, rotated.as_ref().ok().map(|it| it.0), &now);
-    }
-    let (_, segment) = rotated?;
-    drained?;
-    ensure!(is_stored(&segment)?, "no member has the segment {segment}");
+    let store = |force| {
+        let rotated = rotate(site, force);
+        let leader = rotated.as_ref().ok().map(|it| it.0);
+        let led = leader.map_or(Ok(()), |leader| drain(&log, leader, true, last, &now));
+        // They have what an earlier leader took with it. None of them holds up another, or the mark.
+        let others = site
+            .members
+            .iter()
+            .filter(|it| leader.is_none_or(|leader| leader.name() != it.name()));
+        for member in others.filter(|_| led.is_ok()) {
+            if let Err(error) = drain(&log, &**member, false, last, &now) {
+                tracing::warn!(
+                    member = member.name(),
+                    error = sentence(&error),
+                    "its spool is not emptied"
+                );
+            }
+        }
+        let (_, segment) = led.and(rotated)?;
+        Ok::<_, anyhow::Error>(
+            log.segments(&segment)?
+                .contains_key(&segment)
+                .then_some(segment),
+        )
+    };
+    let segment = match store(false)? {
+        Some(segment) => segment,
+        // An idle engine names a segment that may be of before the spool, or of another store.
+        None => store(true)?.context("the leader has not spooled its last segment")?,
+    };
     let mark = Mark { time, segment };
     log.mark(&mark)?;
     if let Some(last) = last.filter(|last| last.segment == mark.segment && last.time < time) {
@@ -92,71 +131,56 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
 
 /// The member that leads, and the last segment of its log.
 fn rotate(site: &Site, force: bool) -> Result<(&dyn Member, String)> {
-    let mut refusals = vec![];
+    let (mut leaders, mut refusals) = (vec![], vec![]);
     for member in &site.members {
         match member.call(Verb::RotateLog, &json!({"force": force}), None) {
-            Ok(output) => {
-                let RotateLogOutput { segment } = serde_json::from_value(output)?;
-                ensure!(
-                    is_segment_name(&segment),
-                    "{} names no segment",
-                    member.name()
-                );
-                return Ok((&**member, segment));
-            }
+            Ok(output) => leaders.push((&**member, output)),
             Err(error) => refusals.push(sentence(&error)),
         }
     }
-    None.with_context(|| format!("no member ends a segment: {}", refusals.join("; ")))
-}
-
-/// Empties all spools, the leader's first. Others have what an earlier leader took with it.
-fn drain(
-    site: &Site,
-    log: &Log,
-    leader: Option<&dyn Member>,
-    now: impl Fn() -> Timestamp,
-) -> Result<()> {
-    let leads = |member: &dyn Member| leader.is_some_and(|leader| leader.name() == member.name());
-    let mut members: Vec<&dyn Member> = site.members.iter().map(|member| &**member).collect();
-    members.sort_by_key(|member| !leads(*member));
-    for member in members {
-        let names = match member.segments() {
-            Err(_) if !leads(member) => continue,
-            names => names?,
-        };
-        let Some(first) = names.first() else { continue };
-        let stored = log.segments(first)?;
-        for name in &names {
-            take(log, &stored, member, leads(member), name, now())?;
+    match (leaders.pop(), leaders.pop()) {
+        (None, _) => bail!("no member ends a segment: {}", refusals.join("; ")),
+        (Some(one), Some(other)) => bail!(
+            "both {} and {} say that they lead",
+            one.0.name(),
+            other.0.name()
+        ),
+        (Some((leader, output)), None) => {
+            let RotateLogOutput { segment } = serde_json::from_value(output)?;
+            ensure!(
+                is_segment_name(&segment),
+                "{} names no segment",
+                leader.name()
+            );
+            Ok((leader, segment))
         }
     }
-    Ok(())
 }
 
-fn take(
+/// Empties a spool.
+fn drain(
     log: &Log,
-    stored: &Segments,
     member: &dyn Member,
     leads: bool,
-    name: &str,
-    now: Timestamp,
+    last: Option<&Mark>,
+    now: impl Fn() -> Timestamp,
 ) -> Result<()> {
-    // One that cannot be read is as good as none.
-    let known = stored.get(name).and_then(|object| log.read(object).ok());
-    if leads || known.is_none() {
-        let content = member.segment(name)?;
-        if known.as_deref() != Some(&content) {
-            if known.is_some() {
-                let member = member.name();
-                tracing::warn!(
-                    member,
-                    segment = name,
-                    "differs from what is stored; both are kept"
-                );
+    let names = member.segments()?;
+    let Some(first) = names.first() else {
+        return Ok(());
+    };
+    let stored = log.segments(first)?;
+    for name in &names {
+        with_room(|| {
+            let content = member.segment(name)?;
+            let may_replace = leads && last.is_none_or(|last| *name > last.segment);
+            match stored.get(name).map(|object| log.read(object)) {
+                Some(Ok(known)) if known == content => Ok(()),
+                Some(_) if !may_replace => log.add_spare(name, &content, now()),
+                _ => log.add(name, &content, now()),
             }
-            log.add(name, &content, now)?;
-        }
+        })?;
+        member.release(name)?;
     }
-    member.release(name)
+    Ok(())
 }

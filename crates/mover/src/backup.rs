@@ -39,15 +39,20 @@ pub fn take(
         .find(is_ordered)
         .context("the store has lost the backup")?;
     // The backup is good also where nothing can be removed, as in a store that locks its objects.
-    let thinned = order.keep.map(|keep| thin(site, &repository, &all, keep));
-    let warning = thinned
-        .as_ref()
-        .and_then(|it| it.as_ref().err())
-        .map(sentence);
-    let kept = thinned.and_then(Result::ok);
+    let warning = order
+        .keep
+        .and_then(|keep| thin(site, &repository, &all, keep).err());
+    let warning = warning.as_ref().map(sentence);
+    // As the store has them now: a failure may have come half-way.
+    let left = repository.snapshots().ok().map(|left| {
+        let own = left
+            .into_iter()
+            .filter(|it| it.record.cluster_uid == site.uid);
+        own.map(|it| it.record.taken.snapshot).collect::<Vec<_>>()
+    });
     Ok(Outcome::Taken {
         taken: Box::new(own.record.taken.clone()),
-        kept: kept.filter(|kept| kept.len() <= MOST_NAMED),
+        kept: left.filter(|kept| kept.len() <= MOST_NAMED),
         warning,
     })
 }
@@ -98,8 +103,8 @@ fn write(
     repository.commit(draft, &record)
 }
 
-/// Removes what is not kept of a cluster's backups and log; answers the ids of those that stay.
-fn thin(site: &Site, repository: &Repository, all: &[Snapshot], keep: Keep) -> Result<Vec<String>> {
+/// Removes what is not kept of a cluster's backups and log.
+fn thin(site: &Site, repository: &Repository, all: &[Snapshot], keep: Keep) -> Result<()> {
     // Before anything is forgotten: the log of a backup goes one backup after it, when no restore needs it.
     let starts = all
         .iter()
@@ -109,10 +114,6 @@ fn thin(site: &Site, repository: &Repository, all: &[Snapshot], keep: Keep) -> R
     }
     let age = |it: &Snapshot| (it.record.taken.finished.0, it.record.is_scheduled);
     let stays = retention::kept(&all.iter().map(age).collect::<Vec<_>>(), keep);
-    let (kept, old): (Vec<_>, Vec<_>) = all.iter().zip(stays).partition(|(_, stays)| *stays);
-    repository.forget(&old.into_iter().map(|(it, _)| it).collect::<Vec<_>>())?;
-    Ok(kept
-        .iter()
-        .map(|(it, _)| it.record.taken.snapshot.clone())
-        .collect())
+    let old = all.iter().zip(stays).filter(|(_, stays)| !stays);
+    repository.forget(&old.map(|(it, _)| it).collect::<Vec<_>>())
 }

@@ -2,7 +2,7 @@
 //! store and the agent stays small (docs/adr/0018).
 //!
 //! [`member`] is one side, [`store`] the other. In a store lie a restic [`repository`] for each Database and
-//! beside it its [`log`]. [`backup`], [`restore`] and [`archive`] are the work. Invariant: nothing is called
+//! beside it its [`log`]. [`backup`], [`mod@restore`] and [`archive`] are the work. Invariant: nothing is called
 //! stored, and nothing is removed from a member, before it was read back from the store.
 
 pub mod archive;
@@ -16,13 +16,14 @@ pub mod store;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use backlot_api::job::{Cluster, Outcome, Task};
+use anyhow::Result;
+use backlot_api::job::{Choice, Cluster, Order, Outcome, Task};
+use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::member::Member;
+use crate::member::{Member, NotDone};
 use crate::store::Store;
 
 /// How often work is begun. An election ends every verb that moves data, and so does a restart.
@@ -50,22 +51,39 @@ pub trait Surroundings: Sync {
     fn pause(&self, time: Duration);
 }
 
-/// Does a task. That of an archiver never ends.
-pub fn run(task: &Task, around: &impl Surroundings) -> Outcome {
-    let done = match task {
-        Task::Backup(cluster, order) => repeat(cluster, around, |site, member| {
-            backup::take(site, member, order, || around.now())
-        }),
-        Task::Restore(cluster, choice) => repeat(cluster, around, |site, member| {
-            restore::give(site, member, choice).map(Outcome::Restored)
-        }),
+/// Does a task. That of an archiver ends only when it fails.
+pub fn run(task: &Task, around: &'static impl Surroundings) -> Outcome {
+    match task {
+        Task::Backup(cluster, order) => back_up(cluster, order, around),
+        Task::Restore(cluster, choice) => restore(cluster, choice, around),
         Task::Verify(cluster) => repeat(cluster, around, |_, member| {
-            let checked = member.call(Verb::Verify, &json!({}), None);
-            checked.map(|_| Outcome::Verified)
+            match member.call(Verb::Verify, &json!({}), None) {
+                Err(error)
+                    if error
+                        .downcast_ref()
+                        .is_some_and(|it: &NotDone| it.0.exit == Exit::Failed) =>
+                {
+                    Ok(Outcome::Damaged(sentence(&error)))
+                }
+                checked => checked.map(|_| Outcome::Verified),
+            }
         }),
-        Task::Archive(clusters) => archive::run(clusters, around),
-    };
-    done.unwrap_or_else(|error| Outcome::Failed(sentence(&error)))
+        Task::Archive(clusters) => Outcome::Failed(sentence(&archive::run(clusters, around))),
+    }
+}
+
+/// Takes a backup from the first member that gives one.
+pub fn back_up(cluster: &Cluster, order: &Order, around: &impl Surroundings) -> Outcome {
+    repeat(cluster, around, |site, member| {
+        backup::take(site, member, order, || around.now())
+    })
+}
+
+/// Gives a backup to a founder.
+pub fn restore(cluster: &Cluster, choice: &Choice, around: &impl Surroundings) -> Outcome {
+    repeat(cluster, around, |site, member| {
+        restore::give(site, member, choice).map(Outcome::Restored)
+    })
 }
 
 /// Does work with one member after the other until it succeeds; tells of the first failure, which
@@ -74,22 +92,29 @@ fn repeat(
     cluster: &Cluster,
     around: &impl Surroundings,
     work: impl Fn(&Site, &dyn Member) -> Result<Outcome>,
-) -> Result<Outcome> {
-    let site = around.site(cluster)?;
+) -> Outcome {
+    let site = match around.site(cluster) {
+        Ok(site) => site,
+        Err(error) => return Outcome::Failed(sentence(&error)),
+    };
     let mut first = None;
     for member in site.members.iter().cycle().take(TRIES) {
         if first.is_some() {
             around.pause(Duration::from_secs(5));
         }
         match work(&site, &**member) {
-            Ok(outcome) => return Ok(outcome),
+            Ok(outcome) => return outcome,
             Err(error) => {
                 tracing::warn!(member = member.name(), error = sentence(&error), "not done");
                 first.get_or_insert(error);
             }
         }
     }
-    Err(first.context("no member is ready")?)
+    Outcome::Failed(
+        first
+            .as_ref()
+            .map_or("no member is ready".to_owned(), sentence),
+    )
 }
 
 /// An error with its causes in one line, short enough for a condition.

@@ -66,11 +66,20 @@ impl Log {
         Ok(named.collect())
     }
 
-    /// Stores a segment, and answers its object.
-    pub fn add(&self, name: &str, content: &[u8], now: Timestamp) -> Result<String> {
-        let object = format!("segments/{name}={:015}", now.as_millisecond());
-        self.write(&object, content)?;
-        Ok(object)
+    /// Stores a segment.
+    pub fn add(&self, name: &str, content: &[u8], now: Timestamp) -> Result<()> {
+        self.write(
+            &format!("segments/{name}={:015}", now.as_millisecond()),
+            content,
+        )
+    }
+
+    /// Stores a copy of a segment that differs from the one that counts, for a person to look at.
+    pub fn add_spare(&self, name: &str, content: &[u8], now: Timestamp) -> Result<()> {
+        self.write(
+            &format!("spares/{name}={:015}", now.as_millisecond()),
+            content,
+        )
     }
 
     /// The marks from these Unix seconds on, the oldest first.
@@ -107,10 +116,11 @@ impl Log {
         let marks = self.marks(0)?;
         let mut old = marks.iter().filter(|mark| *mark.segment < *first);
         old.try_for_each(|mark| self.unmark(mark))?;
-        let segments = self.store.below("segments");
-        for (object, _) in segments.list()? {
-            if object.split_once('=').is_some_and(|(name, _)| name < first) {
-                segments.remove(&object)?;
+        for folder in ["segments", "spares"].map(|name| self.store.below(name)) {
+            for (object, _) in folder.list()? {
+                if object.split_once('=').is_some_and(|(name, _)| name < first) {
+                    folder.remove(&object)?;
+                }
             }
         }
         Ok(())

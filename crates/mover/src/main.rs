@@ -64,7 +64,7 @@ fn work() -> Result<Outcome> {
         s3: job.s3,
         keys: serde_json::from_str(&read(job::KEYS)?)?,
     };
-    Ok(backlot_mover::run(&job.task, &pod))
+    Ok(backlot_mover::run(&job.task, Box::leak(Box::new(pod))))
 }
 
 fn main() -> ExitCode {

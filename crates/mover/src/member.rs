@@ -38,6 +38,8 @@ const CONNECT: Duration = Duration::from_secs(10);
 const ANSWER: Duration = Duration::from_secs(50);
 /// Time for a verb; the agent ends it sooner.
 const VERB: Duration = Duration::from_hours(25);
+/// Time in which a backup gives its next bytes; a checkpoint may come before the first.
+const SILENCE: Duration = Duration::from_mins(30);
 /// Largest answer that is no data.
 const ANSWER_BYTES: usize = 1 << 20;
 
@@ -67,6 +69,11 @@ pub trait Member: Send + Sync {
     /// Tells it that the store has every write until these Unix seconds.
     fn confirm(&self, until: i64) -> Result<()>;
 }
+
+/// A verb's own word that it is not done.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct NotDone(pub Report);
 
 /// A member's agent.
 pub struct Agent {
@@ -169,7 +176,7 @@ async fn whole(response: Response<Incoming>, most: usize) -> Result<Bytes> {
 
 fn output(report: &[u8]) -> Result<Value> {
     let report: Report = serde_json::from_slice(report)?;
-    ensure!(report.exit == Exit::Done, "{}", report.message);
+    ensure!(report.exit == Exit::Done, NotDone(report));
     Ok(report.output.unwrap_or_else(|| serde_json::json!({})))
 }
 
@@ -271,7 +278,10 @@ struct Download {
 impl Read for Download {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            let Some(frame) = self.runtime.block_on(self.body.frame()) else {
+            let Some(frame) = self
+                .runtime
+                .block_on(async { timeout(SILENCE, self.body.frame()).await })?
+            else {
                 return Ok(0);
             };
             match frame.map_err(io::Error::other)?.into_data() {

@@ -79,6 +79,19 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot> {
         );
     };
     let Record { name, engine, .. } = &snapshot.record;
+    // Objects that are applied anew after a disaster make backups of an empty database under old names.
+    let told = |it: &Snapshot| {
+        format!(
+            "{} of {}",
+            it.record.taken.snapshot, it.record.taken.finished.0
+        )
+    };
+    let same: Vec<_> = all.iter().filter(fits).map(told).collect();
+    ensure!(
+        choice.backup.is_none() || same.len() == 1,
+        "spec.restoreFrom.backup: several are called {name}; give one of these ids: {}",
+        same.join(", ")
+    );
     ensure!(
         *engine == choice.engine,
         "spec.class: {name} is a backup of {engine}, not of {}",

@@ -95,7 +95,15 @@ impl<A: Agents> Protection<A> {
             return protection::Step::default();
         }
         let snapshot = operator.snapshot(key, epoch);
-        let wanted = snapshot.as_ref().and_then(validate::routed);
+        let has_members = snapshot
+            .as_ref()
+            .is_some_and(|it| it.database.status.as_ref().is_some_and(|it| it.members > 0));
+        // Silence says nothing yet.
+        let is_known = !has_members || operator.agents.is_acquainted(key);
+        let wanted = snapshot
+            .as_ref()
+            .filter(|_| is_known)
+            .and_then(validate::routed);
         let trial = snapshot.as_ref().and_then(|snapshot| {
             let name = protection::trial_name(&snapshot.database);
             caches.databases.get(&Key {
@@ -287,7 +295,9 @@ async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> 
 async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
     let facts = operator.facts(0);
     let keys = keyring(operator, mover, &facts.namespace).await?;
-    let pod: Pod = serde_json::from_value(build::mover_pod(mover, &facts).body)?;
+    let pod: Pod = serde_json::from_value(
+        build::mover_pod(mover, Timestamp::now().as_millisecond(), &facts).body,
+    )?;
     let pod = match operator.caches.movers.get(&Key::of(&pod)) {
         Some(known) => Some(Pod::clone(&known)),
         None => create(operator, &pod)
@@ -314,7 +324,7 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     };
-    secret.metadata.name = Some(mover.job.clone());
+    secret.metadata.name = pod.annotations().get(labels::JOB).cloned();
     secret.metadata.namespace = Some(facts.namespace);
     secret.labels_mut().insert(
         labels::MANAGED_BY.to_owned(),

@@ -14,10 +14,12 @@ use crate::snapshot::OperatorFacts;
 /// The user of the operator's image.
 const USER: u32 = 65532;
 
-/// The pod. It waits for a Secret with the name of its job.
-pub fn mover_pod(mover: &Mover, operator: &OperatorFacts) -> Object {
-    let store = &mover.store.spec;
-    let mut sources = vec![json!({"secret": {"name": mover.job}})];
+/// The pod. It waits for a Secret with its job, whose name is made of `number`, unique among the pods of a job.
+pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Object {
+    let (store, secret) = (&mover.store.spec, format!("{}-{number}", mover.job));
+    let is_archiver = matches!(mover.task, Task::Archive(_));
+    let only_reads = matches!(mover.task, Task::Restore(..) | Task::Verify(_));
+    let mut sources = vec![json!({"secret": {"name": secret}})];
     if store.s3.is_some() {
         let items = [ACCESS_KEY_ID, SECRET_ACCESS_KEY].map(|key| json!({"key": key, "path": key}));
         sources.push(json!({"secret": {"name": store.secret, "items": items, "optional": true}}));
@@ -26,20 +28,21 @@ pub fn mover_pod(mover: &Mover, operator: &OperatorFacts) -> Object {
     let mut mounts = vec![json!({"name": "job", "mountPath": job::DIRECTORY, "readOnly": true})];
     if let Some(claim) = &store.claim {
         volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
-        mounts.push(json!({"name": "store", "mountPath": job::CLAIM}));
+        mounts.push(json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads}));
     }
-    let is_archiver = matches!(mover.task, Task::Archive(_));
     let body = json!({
         "metadata": {
             "namespace": operator.namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
-            "annotations": {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
+            "annotations": {JOB: secret, "sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
         },
         "spec": {
             "hostname": "mover",
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
-            "restartPolicy": if is_archiver { "Always" } else { "Never" },
+            "restartPolicy": "Never",
+            // A day is the most that a verb gets.
+            "activeDeadlineSeconds": (!is_archiver).then_some(2 * 86_400),
             // Whatever it is at, it may be killed.
             "terminationGracePeriodSeconds": 0,
             "securityContext": pod_security(USER),

@@ -39,6 +39,7 @@ pub const PROTECTED: &str = "Protected";
 /// Condition of a Database: it began with a backup, and that was found sound.
 pub const RESTORED: &str = "Restored";
 
+const MOST_ACTS: usize = 10;
 /// Pause while something goes on that nobody tells of.
 const SOON: Duration = Duration::from_secs(2);
 /// Pause while only time has to pass.
@@ -124,6 +125,8 @@ pub fn step(facts: &Facts<'_>) -> Step {
     let is_idle = |pod: &&Pod| mover::job_of(pod) != step.job.as_deref();
     let idle = facts.mover.filter(is_idle).cloned();
     step.acts.extend(idle.map(|pod| Act::Stop(Box::new(pod))));
+    // Other Databases wait meanwhile; the rest comes with the next step.
+    step.acts.truncate(MOST_ACTS);
     if !step.acts.is_empty() || step.job.is_some() {
         step.again = Some(SOON);
     }
@@ -132,7 +135,12 @@ pub fn step(facts: &Facts<'_>) -> Step {
 
 fn look_after(facts: &Facts<'_>, snapshot: &Snapshot, wanted: &Wanted, step: &mut Step) {
     let database = &snapshot.database;
-    let inherited = facts.offers.default_for(database);
+    // A store that is away for a moment must not cost the spools, with all that it has not got yet.
+    let spooled = wants_archive(database)
+        .filter(|it| database.spec.backup.is_none() && facts.offers.store(&it.store).is_err());
+    let inherited = spooled
+        .cloned()
+        .or_else(|| facts.offers.default_for(database));
     let subject = Subject {
         snapshot,
         wanted,
@@ -193,7 +201,10 @@ impl<'a> Subject<'a> {
         let joined = bound
             .flat_map(|it| &it.members)
             .filter(|it| it.state == MemberState::Joined);
-        joined.map(move |member| self.snapshot.agents.get(&member.name)?.known())
+        joined.map(move |member| {
+            let said = self.snapshot.agents.get(&member.name)?.known();
+            said.filter(|said| said.member == member.name)
+        })
     }
 
     fn ready_members(self) -> impl Iterator<Item = &'a MemberStatus> {
@@ -215,13 +226,21 @@ impl<'a> Subject<'a> {
 
     /// Backups of this cluster in the store of its settings, or in any without those; the oldest first.
     fn own(self, facts: &Facts<'a>) -> Vec<&'a Shared<Backup>> {
+        // An earlier store of its name may have been another place.
+        let store = self
+            .settings
+            .and_then(|it| facts.offers.store(&it.store).ok());
+        let first = store.and_then(|it| it.metadata.creation_timestamp.as_ref());
         let is_own = |backup: &&Shared<Backup>| {
-            backup.status.as_ref().is_some_and(|status| {
-                status.cluster_uid.as_ref() == Some(&self.wanted.cluster_uid)
-                    && self
-                        .settings
-                        .is_none_or(|it| status.store.as_ref() == Some(&it.store))
-            })
+            let status = backup.status.as_ref();
+            status
+                .filter(|_| first.is_none_or(|first| first.0 <= made(backup)))
+                .is_some_and(|status| {
+                    status.cluster_uid.as_ref() == Some(&self.wanted.cluster_uid)
+                        && self
+                            .settings
+                            .is_none_or(|it| status.store.as_ref() == Some(&it.store))
+                })
         };
         let mut own: Vec<_> = facts.backups.iter().filter(is_own).collect();
         own.sort_by_key(|backup| made(backup));

@@ -17,7 +17,7 @@ use crate::{names, pods};
 pub struct Mover {
     /// Name of its pod.
     pub name: String,
-    /// Name of the job and of its Secret; a pod that does another one is removed.
+    /// Name of the job; a pod that does another one is removed.
     pub job: String,
     /// Namespace of the Databases.
     pub namespace: String,

@@ -9,7 +9,8 @@ use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::mover::{self, Run};
-use super::{Facts, RESTORED, Step, Subject, find, since};
+use super::taking::is_open;
+use super::{Facts, RESTORED, SOON, Step, Subject, find, since};
 use crate::reason::{Activity, Refusal, refuse, stuck, working};
 
 /// Reasons of the condition: at work, failed and to be tried again, failed for good.
@@ -39,7 +40,7 @@ pub(crate) fn awaited(database: &Database, founder: &MemberStatus) -> Option<Act
     })
 }
 
-/// Moves a restore on; answers whether one is under way.
+/// Moves a restore on; answers whether backups have to wait for it.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -116,7 +117,9 @@ pub(super) fn advance(
         ),
         Err(Refusal { reason, message }) => subject.say(status, (RESTORED, false, reason, message)),
     }
-    true
+    step.again = Some(SOON);
+    // A Database that serves is backed up, also while its check waits.
+    !has_data || step.job.is_some()
 }
 
 fn begin(
@@ -179,10 +182,15 @@ fn verify(
     let run = mover::run(facts, &job);
     step.job = run.as_ref().map(|_| job.clone());
     match run {
-        Some(Run::Ended(Outcome::Failed(why), _)) => Err(refuse(VERIFICATION_FAILED, why)),
+        Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(VERIFICATION_FAILED, why)),
+        Some(Run::Ended(Outcome::Failed(why), at)) => {
+            step.job.take_if(|_| since(at, facts.now) >= AGAIN);
+            Err(refuse("NotVerifiedYet", why))
+        }
         Some(Run::Ended(..)) => Ok(Some(format!("{what}; checked"))),
         Some(Run::Running) => Ok(None),
         _ if !subject.is_ready() => Ok(None),
+        None if facts.backups.iter().any(|backup| is_open(backup)) => Ok(None),
         _ if !subject.wanted.has(Verb::Verify) => Ok(Some(what)),
         Some(Run::Waiting(_)) | None => {
             let leads = |it: &&MemberStatus| it.role.as_ref().is_some_and(|role| role.writable);

@@ -101,12 +101,23 @@ pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
         .members()
         .map(|member| Some(member?.log?.since))
         .collect();
-    let starts = starts.filter(|_| subject.archives()).unwrap_or_default();
+    let mut starts = starts.filter(|_| subject.archives()).unwrap_or_default();
+    starts.retain(|start| *start <= facts.now.as_second());
     let Some((first, last)) = starts.iter().min().zip(starts.iter().max()) else {
         return false;
     };
     let own = subject.own(facts);
-    !own.iter().filter_map(|backup| taken(backup)).any(|taken| {
+    // While the settings named another store, the log went there.
+    let elsewhere = facts
+        .backups
+        .iter()
+        .filter(|it| !own.contains(it) && !is_open(it));
+    let moved = elsewhere
+        .filter(|it| label(*it, labels::SCHEDULED).is_some())
+        .map(|it| made(it))
+        .max();
+    let later = own.iter().filter(|backup| moved <= Some(made(backup)));
+    !later.filter_map(|backup| taken(backup)).any(|taken| {
         // After the last start another backup would be no better.
         taken.started.0.as_second()
             >= *(if taken.log_from.is_some() {

@@ -3,18 +3,19 @@
 
 use backlot_api::backup::Taken;
 use backlot_api::job::{Order, Outcome, Task};
-use backlot_api::protection::Keep;
+use backlot_api::protection::{BackupSettings, Keep};
 use backlot_api::{Backup, BackupStatus, BackupStore, Shared, labels};
 use backlot_standard::backup::{Method, Source};
 use backlot_standard::status::MemberStatus;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::mover::{self, Run};
-use super::{Act, Facts, SOON, Step, Subject, conditions_of, is_true, made, say, since};
-use crate::pods;
+use super::{Act, Facts, SOON, Step, Subject, conditions_of, is_true, made, say, since, verifying};
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
+use crate::{names, pods};
 
 /// Seconds that a backup waits for members, or for its mover to run.
 const PATIENCE: i64 = 3600;
@@ -87,7 +88,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             State::Complete(message)
         }
         Some(Run::Ended(Outcome::Failed(why), _)) => State::Failed(refuse("BackupFailed", why)),
-        Some(Run::Ended(Outcome::Restored(_) | Outcome::Verified, _)) => {
+        Some(Run::Ended(Outcome::Restored(_) | Outcome::Verified | Outcome::Damaged(_), _)) => {
             State::Failed(refuse("BackupFailed", "the mover did other work"))
         }
         Some(Run::Running) => State::Open("Running", "data is written to the store".to_owned()),
@@ -143,7 +144,8 @@ fn begin(
     let mut members: Vec<_> = subject.ready_members().collect();
     let leads = |member: &&MemberStatus| member.role.as_ref().is_some_and(|role| role.writable);
     members.retain(|member| method.from == Source::Follower || leads(member));
-    members.sort_by_key(leads);
+    // Only from one with a spool does the log go on.
+    members.sort_by_key(|member| (subject.archives() && member.log.is_none(), leads(member)));
     let run = mover::run(facts, &job(backup));
     let why = if members.is_empty() {
         "no member is ready".to_owned()
@@ -171,7 +173,7 @@ fn begin(
         );
         let task = Task::Backup(
             cluster,
-            Box::new(order(subject, backup, method, &store.name_any())),
+            Box::new(order(facts, subject, backup, method, &store.name_any())),
         );
         mover::want(facts, subject, &job(backup), (store, task), step);
         match (run, facts.trouble) {
@@ -196,12 +198,34 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
             && mover::job_of(pod).is_some_and(|job| job.starts_with("backup-"))
             && !pods::has_ended(pod)
     });
-    writing.count() >= store.spec.at_once as usize
+    let is_own =
+        |pod: &Pod| names::moved(&pod.name_any()).is_some_and(|it| it.0 == facts.offers.namespace);
+    let (all, own) = (
+        writing.clone().count(),
+        writing.filter(|pod| is_own(pod)).count(),
+    );
+    // One place is left for other namespaces.
+    let most = store.spec.at_once as usize;
+    all >= most || own >= (most - 1).max(1)
 }
 
-fn order(subject: Subject<'_>, backup: &Backup, method: &Method, store: &str) -> Order {
+fn order(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    backup: &Backup,
+    method: &Method,
+    store: &str,
+) -> Order {
     let (database, manifest) = (subject.database(), &subject.wanted.manifest);
-    let settings = subject.settings.filter(|settings| settings.store == store);
+    // Nothing goes while a backup is being tried, or while the last one that was may be junk.
+    let is_doubted = |settings: &BackupSettings| {
+        let last = verifying::last(facts, subject);
+        settings.policy.verify.is_some()
+            && (facts.trial.is_some() || last.is_some_and(|it| it.status == "False"))
+    };
+    let settings = subject
+        .settings
+        .filter(|it| it.store == store && !is_doubted(it));
     let groups = database.status.as_ref().map(|status| &status.groups);
     Order {
         id: backup.uid().unwrap_or_default(),

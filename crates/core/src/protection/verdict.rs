@@ -34,12 +34,6 @@ pub(super) fn tell(facts: &Facts<'_>, subject: Subject<'_>, status: &mut Databas
     told.last_backup = ends().max();
     told.recoverable_from = ends().min();
     told.last_verified_restore = verified.max().max(told.last_verified_restore.take());
-    if subject.archives() && log.is_none() && subject.members().flatten().next().is_none() {
-        // Silence says nothing: an operator that has just begun has heard nobody yet.
-        if find(&status.conditions, PROTECTED).is_some() {
-            return;
-        }
-    }
     let has_log = own
         .iter()
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
@@ -68,17 +62,21 @@ pub(super) fn tell(facts: &Facts<'_>, subject: Subject<'_>, status: &mut Databas
     }
 }
 
-/// How far the store has the log, by the member that has heard most.
+/// How far the store has the log, by the middle one of the members' words: one may be new, or lie.
 fn log(subject: Subject<'_>) -> Option<LogState> {
-    let states = subject
+    let mut states: Vec<_> = subject
         .members()
-        .filter_map(|member| Some(member?.log?.state));
-    let best = states.max_by_key(|state| match state {
+        .filter_map(|member| Some(member?.log?.state))
+        .collect();
+    states.sort_by_key(|state| match state {
         LogState::New => i64::MIN,
         LogState::Behind(until) => *until,
         LogState::Current => i64::MAX,
     });
-    best.filter(|_| subject.archives())
+    states
+        .get(states.len() / 2)
+        .copied()
+        .filter(|_| subject.archives())
 }
 
 fn backups(
@@ -177,9 +175,10 @@ fn archive(
             );
             Err(refuse("LogBehind", message))
         }
-        Some(LogState::New) | None => {
-            Err(refuse("LogBehind", format!("no log is stored yet: {hint}")))
-        }
+        Some(LogState::New) | None => Err(refuse(
+            "LogBehind",
+            format!("no member says that its log is stored: {hint}"),
+        )),
     }
 }
 

@@ -109,7 +109,7 @@ impl Scene {
                 Some(Act::Stop(_)) => self.mover = None,
                 Some(Act::Start(mover)) => {
                     let mut pod: Pod =
-                        read(build::mover_pod(&mover, &self.snapshot().operator).body);
+                        read(build::mover_pod(&mover, 1, &self.snapshot().operator).body);
                     pod.status = read(json!({"phase": "Running"}));
                     self.mover = Some((*mover, pod));
                 }
@@ -249,7 +249,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
         scene.snapshot().operator,
     );
     let wanted = archiver::wanted(&databases, scene.offers(), &operator);
-    let mut pod: Pod = read(build::mover_pod(&wanted[0], &operator).body);
+    let mut pod: Pod = read(build::mover_pod(&wanted[0], 1, &operator).body);
     pod.status = read(json!({"phase": "Running"}));
     assert_eq!(archiver::acts(wanted, &[pod.clone().into()]), []);
     assert!(matches!(
@@ -286,6 +286,7 @@ fn a_trial_is_judged_and_thrown_away_and_no_other_database_is() {
     scene.assert("Protected", "False VerificationFailed");
     assert_eq!(scene.trial, None);
     scene.pass(60 * 14);
+    assert!(matches!(scene.task(), Some(Task::Backup(_, order)) if order.keep.is_none()));
     scene.complete("b", &["a", "b"]);
     end(&mut scene, "True", "Restored");
     scene.assert("Protected", "True");
@@ -339,4 +340,26 @@ fn data_that_was_left_is_never_taken_for_a_restore() {
             .concat()
             .contains("has left its data")
     );
+}
+
+#[test]
+fn a_store_that_is_away_costs_no_spool_and_silent_members_protect_nothing() {
+    let mut scene = Scene::new(json!({"members": 1}));
+    scene.stores[0].spec.default = read(json!({"logArchive": true}));
+    scene.log = Some(LogStatus {
+        since: 0,
+        state: LogState::Current,
+    });
+    scene.settle();
+    scene.complete("a", &["a"]);
+    let stores = std::mem::take(&mut scene.stores);
+    scene.settle();
+    scene.assert("Protected", "False NoSuchStore");
+    assert!(scene.world.plan().view.unwrap().log_archive);
+    scene.stores = stores;
+    scene.settle();
+    scene.assert("Protected", "True");
+    scene.world.silent.insert("orders-0".into(), 1000);
+    scene.settle();
+    scene.assert("Protected", "False LogBehind");
 }

@@ -53,7 +53,10 @@ fn a_cluster_removes_only_its_own_backups_and_a_locked_store_takes_them_all() {
     let Outcome::Taken { kept, warning, .. } = world.order("c", 1) else {
         panic!()
     };
-    assert!(kept.is_none() && warning.is_some());
+    assert!(kept.unwrap().len() == 2 && warning.is_some());
+    world.back_up("old", 1).unwrap();
+    let twice = world.data_of("old").unwrap_err();
+    assert!(format!("{twice:#}").contains("several are called old"));
 }
 
 #[test]

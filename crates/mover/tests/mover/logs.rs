@@ -151,3 +151,46 @@ fn a_log_outlives_its_backup_by_one_and_nobody_forges_a_mark() {
         .unwrap();
     assert!(world.restore(json!({})).is_err());
 }
+
+#[test]
+fn a_member_that_lies_changes_nothing_that_a_mark_has_covered() {
+    let world = led();
+    write(&world, "01");
+    let mark = round(&world, None).unwrap();
+    world.members[0]
+        .held()
+        .spool
+        .insert("01".into(), "junk".into());
+    world.members[0].held().leads = true;
+    assert!(
+        round(&world, Some(&mark)).is_err(),
+        "two say that they lead"
+    );
+    world.members[0]
+        .held()
+        .spool
+        .insert("01".into(), "junk".into());
+    world.members[1].held().is_away = true;
+    round(&world, Some(&mark)).unwrap();
+    assert_eq!(stored(&world), ["01"]);
+    assert_eq!(
+        world
+            .store
+            .below("shop/orders/log/uid-1/spares")
+            .list()
+            .unwrap()
+            .len(),
+        2
+    );
+}
+
+#[test]
+fn nothing_is_archived_with_a_password_that_opens_no_repository() {
+    let mut world = led();
+    write(&world, "01");
+    world.back_up("first", 1).unwrap();
+    world.password = "a typing mistake".into();
+    let why = archive::keep(&world.cluster(), &world);
+    assert!(format!("{why:#}").contains("password"), "{why:#}");
+    assert_eq!(world.members[1].held().spool.len(), 1);
+}

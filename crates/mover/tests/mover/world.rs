@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::Taken;
-use backlot_api::job::{Choice, Cluster, Order, Outcome, Task};
+use backlot_api::job::{Choice, Cluster, Order, Outcome};
 use backlot_api::protection::Keep;
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
@@ -321,7 +321,7 @@ impl World {
     /// A scheduled backup of this name, after which the `last` newest stay.
     pub fn order(&self, name: &str, last: u32) -> Outcome {
         let order = Order {
-            id: format!("id-{name}"),
+            id: format!("{}-{name}", self.uid),
             name: name.into(),
             is_scheduled: true,
             engine: "acme".into(),
@@ -333,7 +333,7 @@ impl World {
                 ..Keep::default()
             }),
         };
-        let outcome = backlot_mover::run(&Task::Backup(self.cluster(), Box::new(order)), self);
+        let outcome = backlot_mover::back_up(&self.cluster(), &order, self);
         self.pause(Duration::from_secs(2));
         outcome
     }
@@ -353,7 +353,7 @@ impl World {
         self.members
             .iter()
             .for_each(|member| member.held().given.clear());
-        let outcome = backlot_mover::run(&Task::Restore(self.cluster(), choice), self);
+        let outcome = backlot_mover::restore(&self.cluster(), &choice, self);
         let mut given = self
             .members
             .iter()
