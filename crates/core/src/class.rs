@@ -118,20 +118,24 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             problems.join("; ")
         ));
     }
-    let mut needed = [Verb::Render, Verb::Health, Verb::Role]
-        .map(Verb::name)
-        .to_vec();
     if let Some(backup) = &manifest.backup {
-        needed.extend([Verb::Backup, Verb::Restore].map(Verb::name));
-        needed.extend(backup.spool.as_ref().map(|_| Verb::RotateLog.name()));
+        let needed = [Verb::Backup, Verb::Restore].into_iter();
+        let mut needed = needed.chain(backup.spool.as_ref().map(|_| Verb::RotateLog));
+        if let Some(verb) = needed.find(|verb| !verbs.iter().any(|known| known == verb.name())) {
+            return Some(format!(
+                "/db/verbs lacks {}, which its manifest's backup needs",
+                verb.name()
+            ));
+        }
     }
+    let needed = [Verb::Render, Verb::Health, Verb::Role].map(Verb::name);
     let missing: Vec<_> = needed
         .into_iter()
         .filter(|verb| !verbs.iter().any(|known| known == verb))
         .collect();
     (!missing.is_empty()).then(|| {
         format!(
-            "/db/verbs lacks {}; every image must have render, health and role, and what its manifest declares needs its verbs",
+            "/db/verbs lacks {}; every image must have render, health and role",
             missing.join(", ")
         )
     })
