@@ -58,19 +58,7 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         scene.kubectl.run(&["delete", "backups", "--all"])?;
         let copy = source.restore("copy", &json!({"store": store, "backup": "by-hand"}))?;
         tell(&has_just(&scene, &copy, 100)?);
-        let mut old = scene
-            .kubectl
-            .get("secret", "copy-binding")?
-            .context("no binding")?;
-        old["metadata"] = json!({"name": "old-binding"});
-        old["data"]["password"] = binding["data"]["password"].clone();
-        scene.kubectl.apply(&old.to_string())?;
-        let intruder = Database::new(&scene.kubectl, "old", &profile);
-        intruder.start_client(&scene.image("client")?)?;
-        ensure!(
-            intruder.client(&["verify", "1", "1"]).is_err(),
-            "the source's password opens the copy"
-        );
+        refuses(&scene, &copy, &binding["data"]["password"])?;
         copy.edit(&json!({"members": profile.members}))?;
         copy.wait_ready(profile.members)?;
         copy.write(101, 110)?;
@@ -148,4 +136,22 @@ fn has_just(scene: &Scene, copy: &Database, last: u32) -> Result<String> {
         copy.name
     );
     Ok(told)
+}
+
+/// A client with the binding of `copy` and this password (base64) must not get in.
+fn refuses(scene: &Scene, copy: &Database, password: &serde_json::Value) -> Result<()> {
+    let mut old = scene
+        .kubectl
+        .get("secret", "copy-binding")?
+        .context("no binding")?;
+    old["metadata"] = json!({"name": "old-binding"});
+    old["data"]["password"] = password.clone();
+    scene.kubectl.apply(&old.to_string())?;
+    let intruder = Database::new(&scene.kubectl, "old", &copy.profile);
+    intruder.start_client(&scene.image("client")?)?;
+    ensure!(
+        intruder.client(&["verify", "1", "1"]).is_err(),
+        "the source's password opens the copy"
+    );
+    Ok(())
 }

@@ -174,12 +174,11 @@ impl Repository {
             sum: Sum::default(),
             end: None,
         })));
+        let about = serde_json::to_vec_pretty(about)?;
+        let beside = about.len() as u64;
         let files: Vec<(_, Box<dyn Read + Send>)> = vec![
             (DATA, Box::new(tap.clone())),
-            (
-                ABOUT,
-                Box::new(Cursor::new(serde_json::to_vec_pretty(about)?)),
-            ),
+            (ABOUT, Box::new(Cursor::new(about))),
         ];
         let options = BackupOptions::default().parent_opts(ParentOptions::default().force(true));
         // The library passes over a file that it cannot read, and writes a snapshot all the same.
@@ -194,11 +193,17 @@ impl Repository {
             .end
             .take()
             .context("the backup was not read to its end")??;
+        let summary = file
+            .summary
+            .as_ref()
+            .context("the snapshot has no summary")?;
+        let is_whole = summary.total_bytes_processed == tapped.sum.bytes + beside;
+        ensure!(is_whole, "the store does not have all of the backup");
         Ok(Draft {
             output: tapped.stream.output()?,
             bytes: tapped.sum.bytes,
             sha256: tapped.sum.hex(),
-            stored_bytes: file.summary.as_ref().map_or(0, |it| it.data_added_packed),
+            stored_bytes: summary.data_added_packed,
             file,
         })
     }
@@ -211,11 +216,6 @@ impl Repository {
             .check_with_trees(CheckOptions::default(), vec![file.tree]);
         let checked = self.explained(self.explained(checked)?.is_ok());
         checked.context("the repository is damaged; see `restic check`")?;
-        let node = self.explained(self.indexed()?.node_from_snapshot_and_path(&file, DATA))?;
-        ensure!(
-            node.meta.size == draft.bytes,
-            "the store does not have all of the backup"
-        );
         file.description = Some(serde_json::to_string(record)?);
         file.hostname.clone_from(&record.taken.member);
         file.tags.add(record.name.clone());
@@ -299,18 +299,17 @@ struct Tapped {
 impl Read for Tap {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut tapped = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if tapped.end.is_some() || into.is_empty() {
-            return Ok(0);
-        }
-        match tapped.stream.read(into) {
-            Ok(0) => tapped.end = Some(Ok(())),
-            Ok(length) => {
-                tapped.sum.add(&into[..length]);
-                return Ok(length);
+        // After one short read the library asks for no more than that, ever.
+        let mut filled = 0;
+        while tapped.end.is_none() && filled < into.len() {
+            match tapped.stream.read(&mut into[filled..]) {
+                Ok(0) => tapped.end = Some(Ok(())),
+                Ok(length) => filled += length,
+                Err(error) => tapped.end = Some(Err(error).context("the backup was broken off")),
             }
-            Err(error) => tapped.end = Some(Err(error).context("the backup was broken off")),
         }
-        Ok(0)
+        tapped.sum.add(&into[..filled]);
+        Ok(filled)
     }
 }
 

@@ -15,7 +15,7 @@ use backlot_core::protection::mover::Mover;
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts, archiver};
 use backlot_core::snapshot::belongs_to;
-use backlot_core::{build, names, validate};
+use backlot_core::{names, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use jiff::Timestamp;
@@ -295,9 +295,11 @@ async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> 
 async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
     let facts = operator.facts(0);
     let keys = keyring(operator, mover, &facts.namespace).await?;
-    let pod: Pod = serde_json::from_value(
-        build::mover_pod(mover, Timestamp::now().as_millisecond(), &facts).body,
-    )?;
+    let pod: Pod = serde_json::from_value(protection::mover_pod(
+        mover,
+        Timestamp::now().as_millisecond(),
+        &facts,
+    ))?;
     let pod = match operator.caches.movers.get(&Key::of(&pod)) {
         Some(known) => Some(Pod::clone(&known)),
         None => create(operator, &pod)

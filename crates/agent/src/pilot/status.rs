@@ -13,8 +13,8 @@ use ring::digest::{Context, SHA256};
 
 use crate::hex;
 use crate::pilot::Pilot;
+use crate::pilot::spool;
 use crate::pilot::state::fresh;
-use crate::pilot::tasks::spool;
 
 /// Operations shown.
 const OPERATIONS: usize = 8;
@@ -85,10 +85,7 @@ impl Pilot {
             agent: self.build.clone(),
             member: self.member.id.clone(),
             cluster_uid: self.member.cluster_uid.clone(),
-            incarnation: match &state.volume {
-                Volume::Ours { incarnation } => Some(incarnation.clone()),
-                Volume::None | Volume::Foreign { .. } | Volume::Unusable { .. } => None,
-            },
+            incarnation: incarnation(&state.volume),
             address: self.member.address.clone(),
             view_generation: state.view.as_ref().map(|held| held.view.generation),
             view_digest: state.view.as_ref().map(|held| held.view.digest.clone()),
@@ -110,9 +107,7 @@ impl Pilot {
             health: manifest.and_then(|manifest| fresh(state.health.as_ref(), manifest).cloned()),
             config: ConfigStatus {
                 applied_generation: running.then_some(state.session.applied_generation),
-                pending_restart: (state.session.pending_restart.iter().cloned())
-                    .chain(spool::needs_restart(&state).then(|| "backup.logArchive".to_owned()))
-                    .collect(),
+                pending_restart: spool::pending_restart(&state),
                 applied: if running {
                     state.session.applied.clone()
                 } else {
@@ -161,6 +156,13 @@ impl Pilot {
         }
         shown.reverse();
         shown
+    }
+}
+
+fn incarnation(volume: &Volume) -> Option<String> {
+    match volume {
+        Volume::Ours { incarnation } => Some(incarnation.clone()),
+        Volume::None | Volume::Foreign { .. } | Volume::Unusable { .. } => None,
     }
 }
 

@@ -7,6 +7,7 @@ use backlot_standard::manifest::{Elections, Founding, Leadership, StartOrder};
 use backlot_standard::operation::{Act, OperationState};
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::result::DataState;
+use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::joining::{admit, admit_beside, engine_id};
@@ -208,10 +209,7 @@ fn operate(
         });
         return working("Founded", format!("{name} founded {title}"));
     }
-    let holds_data = group.record.component == group.wanted.manifest.bound_component();
-    if let Some(restore) =
-        protection::awaited(&group.snapshot.database, status).filter(|_| holds_data)
-    {
+    if let Some(restore) = awaited_restore(group, status) {
         return restore;
     }
     let founding = working("Founding", format!("{name} founds {title}"));
@@ -231,6 +229,11 @@ fn operate(
         ),
         None => founding,
     }
+}
+
+fn awaited_restore(group: &Group<'_>, founder: &MemberStatus) -> Option<Activity> {
+    let holds_data = group.record.component == group.wanted.manifest.bound_component();
+    protection::awaited(&group.snapshot.database, founder).filter(|_| holds_data)
 }
 
 fn is_recorded_on_secret(group: &Group<'_>, founder: &Founder) -> bool {

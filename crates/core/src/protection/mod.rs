@@ -9,6 +9,7 @@ pub mod archiver;
 pub mod mover;
 pub mod stores;
 
+mod pod;
 mod restoring;
 mod schedule;
 mod taking;
@@ -25,12 +26,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
+use crate::reason::truncate;
 use crate::snapshot::Snapshot;
-use crate::status::truncate;
 use crate::wanted::Wanted;
 use mover::Mover;
 use stores::Offers;
 
+pub use pod::mover_pod;
 pub(crate) use restoring::awaited;
 pub use verifying::trial_name;
 
@@ -252,6 +254,13 @@ impl<'a> Subject<'a> {
         let generation = self.database().metadata.generation;
         say(&mut status.conditions, said, generation, self.snapshot.now);
     }
+}
+
+/// Whether something is still to be done for a backup.
+fn is_open(backup: &Backup) -> bool {
+    !["Complete", "Failed"]
+        .iter()
+        .any(|kind| is_true(conditions_of(backup), kind))
 }
 
 fn made(backup: &Backup) -> Timestamp {

@@ -9,8 +9,7 @@ use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::mover::{self, Run};
-use super::taking::is_open;
-use super::{Facts, RESTORED, SOON, Step, Subject, find, since};
+use super::{Facts, RESTORED, SOON, Step, Subject, find, is_open, since};
 use crate::reason::{Activity, Refusal, refuse, stuck, working};
 
 /// Reasons of the condition: at work, failed and to be tried again, failed for good.
@@ -60,17 +59,7 @@ pub(super) fn advance(
             .retain(|condition| condition.type_ != RESTORED);
         return false;
     };
-    let bound = subject.wanted.manifest.bound_component();
-    let group = status
-        .groups
-        .iter()
-        .find(|group| group.component == bound)
-        .cloned()
-        .unwrap_or_default();
-    let founder = group
-        .founder
-        .and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
-    let has_data = group.founded || founder.is_some_and(|founder| founder.restored);
+    let (founder, has_data) = founder(subject);
     let job = format!("restore-{}", subject.wanted.cluster_uid);
     let run = mover::run(facts, &job);
     let state = match run {
@@ -120,6 +109,18 @@ pub(super) fn advance(
     step.again = Some(SOON);
     // A Database that serves is backed up, also while its check waits.
     !has_data || step.job.is_some()
+}
+
+/// What the founder says, and whether the data has arrived.
+fn founder(subject: Subject<'_>) -> (Option<&MemberStatus>, bool) {
+    let mut groups = subject.database().status.iter().flat_map(|it| &it.groups);
+    let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
+    let named = group.and_then(|group| group.founder.as_ref());
+    let founder = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
+    (
+        founder,
+        group.is_some_and(|it| it.founded) || founder.is_some_and(|it| it.restored),
+    )
 }
 
 fn begin(

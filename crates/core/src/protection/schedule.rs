@@ -6,8 +6,8 @@ use croner::Cron;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use super::taking::{is_open, method};
-use super::{Act, Facts, SOON, Step, Subject, conditions_of, find, made, since, taken};
+use super::taking::method;
+use super::{Act, Facts, SOON, Step, Subject, conditions_of, find, is_open, made, since, taken};
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 

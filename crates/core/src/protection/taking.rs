@@ -12,20 +12,13 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::mover::{self, Run};
-use super::{Act, Facts, SOON, Step, Subject, conditions_of, is_true, made, say, since, verifying};
+use super::{Act, Facts, SOON, Step, Subject, is_open, made, say, since, verifying};
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 use crate::{names, pods};
 
 /// Seconds that a backup waits for members, or for its mover to run.
 const PATIENCE: i64 = 3600;
-
-/// Whether something is still to be done for a backup.
-pub(super) fn is_open(backup: &Backup) -> bool {
-    !["Complete", "Failed"]
-        .iter()
-        .any(|kind| is_true(conditions_of(backup), kind))
-}
 
 /// Fails the open backups of a Database that is not there. One that is applied with them may come a moment later.
 pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
@@ -141,11 +134,7 @@ fn begin(
     let store = facts
         .offers
         .store(status.store.as_deref().ok_or_else(unnamed)?)?;
-    let mut members: Vec<_> = subject.ready_members().collect();
-    let leads = |member: &&MemberStatus| member.role.as_ref().is_some_and(|role| role.writable);
-    members.retain(|member| method.from == Source::Follower || leads(member));
-    // Only from one with a spool does the log go on.
-    members.sort_by_key(|member| (subject.archives() && member.log.is_none(), leads(member)));
+    let members = sources(subject, method);
     let run = mover::run(facts, &job(backup));
     let why = if members.is_empty() {
         "no member is ready".to_owned()
@@ -190,6 +179,16 @@ fn begin(
         ));
     }
     Ok(State::Open("Waiting", why))
+}
+
+/// Members that can give a backup, the best first.
+fn sources<'a>(subject: Subject<'a>, method: &Method) -> Vec<&'a MemberStatus> {
+    let mut members: Vec<_> = subject.ready_members().collect();
+    let leads = |member: &&MemberStatus| member.role.as_ref().is_some_and(|role| role.writable);
+    members.retain(|member| method.from == Source::Follower || leads(member));
+    // Only from one with a spool does the log go on.
+    members.sort_by_key(|member| (subject.archives() && member.log.is_none(), leads(member)));
+    members
 }
 
 fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {

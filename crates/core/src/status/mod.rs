@@ -16,7 +16,7 @@ use crate::build::has_leader;
 use crate::names;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
-use crate::reason::{creating, is_unapplied, working};
+use crate::reason::{creating, is_unapplied, truncate, working};
 use crate::routes;
 use crate::snapshot::Snapshot;
 use crate::validate::{Refusal, Validation};
@@ -285,24 +285,6 @@ fn unjudged(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condi
         },
         ..known.clone()
     }
-}
-
-/// Longest message of a condition that is kept; the API server refuses more than 32 KiB, people
-/// read less.
-const LONGEST_MESSAGE: usize = 1024;
-
-pub(crate) fn truncate(message: &str) -> String {
-    // People see it in a column.
-    let mut message = message.replace(['\n', '\r'], " ");
-    if message.len() > LONGEST_MESSAGE {
-        let end = (0..=LONGEST_MESSAGE)
-            .rev()
-            .find(|end| message.is_char_boundary(*end))
-            .unwrap_or(0);
-        message.truncate(end);
-        message.push('…');
-    }
-    message
 }
 
 /// Name of a Database for logs: `namespace/name`.

@@ -8,7 +8,7 @@ use backlot_core::protection::mover::Mover;
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts, archiver};
 use backlot_core::snapshot::{Observed, Snapshot};
-use backlot_core::{build, reconcile, validate};
+use backlot_core::{reconcile, validate};
 use backlot_standard::backup::{LogState, LogStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -109,7 +109,7 @@ impl Scene {
                 Some(Act::Stop(_)) => self.mover = None,
                 Some(Act::Start(mover)) => {
                     let mut pod: Pod =
-                        read(build::mover_pod(&mover, 1, &self.snapshot().operator).body);
+                        read(protection::mover_pod(&mover, 1, &self.snapshot().operator));
                     pod.status = read(json!({"phase": "Running"}));
                     self.mover = Some((*mover, pod));
                 }
@@ -137,7 +137,7 @@ impl Scene {
         let ended = json!({"exitCode": 0, "message": outcome.to_string(), "finishedAt": self.now});
         let container = json!({"state": {"terminated": ended}});
         let status = json!({"phase": "Succeeded", "containerStatuses": [container]});
-        self.mover.as_mut().expect("no mover runs").1.status = read(status);
+        self.mover.as_mut().unwrap().1.status = read(status);
         self.settle();
     }
 
@@ -249,7 +249,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
         scene.snapshot().operator,
     );
     let wanted = archiver::wanted(&databases, scene.offers(), &operator);
-    let mut pod: Pod = read(build::mover_pod(&wanted[0], 1, &operator).body);
+    let mut pod: Pod = read(protection::mover_pod(&wanted[0], 1, &operator));
     pod.status = read(json!({"phase": "Running"}));
     assert_eq!(archiver::acts(wanted, &[pod.clone().into()]), []);
     assert!(matches!(

@@ -5,6 +5,7 @@ pub mod door;
 pub mod inspect;
 pub mod metrics;
 pub mod mover;
+pub mod request;
 pub mod respond;
 pub mod routes;
 pub mod server;

@@ -27,11 +27,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::args::Stream;
+use crate::pilot::api::request::body;
 use crate::pilot::api::respond::{Body, error, json};
-use crate::pilot::api::routes::body;
 use crate::pilot::marks::RESTORED;
+use crate::pilot::spool;
 use crate::pilot::state::{State, fresh};
-use crate::pilot::tasks::spool;
 use crate::pilot::verb::directory::Outcome;
 use crate::pilot::verb::request::Call;
 use crate::pilot::{Pilot, disk};

@@ -9,16 +9,15 @@ use backlot_member::view::Refusal;
 use backlot_standard::operation::{OperationReport, OperationRequest, OperationState};
 use backlot_standard::view::SignedView;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Limited};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use crate::log::{self, Level};
 use crate::pilot::api::mover;
+use crate::pilot::api::request::body;
 use crate::pilot::api::respond::{Body, error, json, old_epoch, text};
 use crate::pilot::api::tls::{self, Peer};
 use crate::pilot::elections::peers::{self, Letter};
@@ -26,10 +25,6 @@ use crate::pilot::tasks::operations;
 use crate::pilot::view::{self, Held};
 use crate::pilot::{Pilot, disk, image};
 
-/// Largest JSON body.
-const JSON_BYTES: usize = 4 << 20;
-/// Time for a body.
-const BODY: Duration = Duration::from_secs(30);
 /// How long the answer to an operation waits for its end.
 const QUICK: Duration = Duration::from_secs(2);
 /// Changes within this time are told together.
@@ -373,27 +368,6 @@ pub fn manifest(paths: &crate::paths::Paths) -> Response<Body> {
         }
         Err(problem) => error(StatusCode::UNPROCESSABLE_ENTITY, &problem),
     }
-}
-
-/// The body of a request, which is JSON; or the answer that says why it is not.
-pub async fn body<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, Response<Body>> {
-    let collected = tokio::time::timeout(
-        BODY,
-        Limited::new(request.into_body(), JSON_BYTES).collect(),
-    )
-    .await;
-    let Ok(Ok(collected)) = collected else {
-        return Err(error(
-            StatusCode::BAD_REQUEST,
-            "the body is too long, or it did not come in time",
-        ));
-    };
-    serde_json::from_slice(&collected.to_bytes()).map_err(|problem| {
-        error(
-            StatusCode::BAD_REQUEST,
-            &format!("the body cannot be read: {problem}"),
-        )
-    })
 }
 
 fn percent_decode(text: &str) -> Option<String> {

@@ -1,5 +1,5 @@
 //! What goes on all the time, each woken by every change of the state: the engine's life (`driver`),
-//! operations with their journal, polls, what a running engine is told (`reactions`), its volumes (`usage`) and its log (`spool`).
+//! operations with their journal, polls, what a running engine is told (`reactions`), and its volumes (`usage`).
 
 pub mod driver;
 pub mod journal;
@@ -7,5 +7,4 @@ pub mod operations;
 pub mod polls;
 pub mod reactions;
 pub mod requests;
-pub mod spool;
 pub mod usage;

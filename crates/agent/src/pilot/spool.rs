@@ -63,9 +63,13 @@ fn is_wanted(state: &State) -> Option<bool> {
     Some(state.view.as_ref()?.view.log_archive)
 }
 
-/// Whether the engine runs without the spool that is wanted.
-pub fn needs_restart(state: &State) -> bool {
-    state.is_running() && is_wanted(state) == Some(true) && !state.session.spools
+/// What waits for a restart: settings, and the spool if the engine runs without one that is wanted.
+pub fn pending_restart(state: &State) -> Vec<String> {
+    let lacks = state.is_running() && is_wanted(state) == Some(true) && !state.session.spools;
+    let settings = state.session.pending_restart.iter().cloned();
+    settings
+        .chain(lacks.then(|| "backup.logArchive".to_owned()))
+        .collect()
 }
 
 /// Before a start: makes the spool if it is wanted, and answers whether it is. A full volume keeps no engine

@@ -4,18 +4,17 @@ use backlot_api::backup_store::{ACCESS_KEY_ID, SECRET_ACCESS_KEY};
 use backlot_api::job::{self, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
 use kube::ResourceExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::pod::{container_security, pod_security};
-use super::{Kind, Object};
-use crate::protection::mover::Mover;
+use super::mover::Mover;
+use crate::build::{container_security, pod_security};
 use crate::snapshot::OperatorFacts;
 
 /// The user of the operator's image.
 const USER: u32 = 65532;
 
 /// The pod. It waits for a Secret with its job, whose name is made of `number`, unique among the pods of a job.
-pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Object {
+pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value {
     let (store, secret) = (&mover.store.spec, format!("{}-{number}", mover.job));
     let is_archiver = matches!(mover.task, Task::Archive(_));
     let only_reads = matches!(mover.task, Task::Restore(..) | Task::Verify(_));
@@ -30,8 +29,9 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Object
         volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
         mounts.push(json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads}));
     }
-    let body = json!({
+    json!({
         "metadata": {
+            "name": mover.name,
             "namespace": operator.namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
             "annotations": {JOB: secret, "sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
@@ -59,6 +59,5 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Object
             }],
             "volumes": volumes,
         },
-    });
-    Object::new(Kind::Pod, &mover.name, body)
+    })
 }
