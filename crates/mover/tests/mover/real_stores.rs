@@ -59,7 +59,7 @@ fn backups_and_logs_go_through_s3_over_tls() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(directory.path().join("root/vault")).unwrap();
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    std::fs::write(directory.path().join("crt"), own.cert.pem()).unwrap();
+    std::fs::write(directory.path().join("cert"), own.cert.pem()).unwrap();
     std::fs::write(
         directory.path().join("key"),
         own.signing_key.serialize_pem(),
@@ -70,8 +70,13 @@ fn backups_and_logs_go_through_s3_over_tls() {
         .local_addr()
         .unwrap();
     let mut server = Command::new("versitygw");
-    server.current_dir(directory.path()).stdout(Stdio::null());
-    let arguments = format!("--access id --secret key --cert crt --key key --port {address} posix");
+    server.stdout(Stdio::null());
+    for file in ["cert", "key"] {
+        server
+            .arg(format!("--{file}"))
+            .arg(directory.path().join(file));
+    }
+    let arguments = format!("--access id --secret key --port {address} posix");
     let _server = Server(
         server
             .args(arguments.split(' '))
