@@ -149,6 +149,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     ("CPU_MILLIS", "6"),
     ("VOLUME_STARTED", "true"),
     ("VOLUME_FOUNDED", "false"),
+    ("VOLUME_RESTORED", "false"),
     ("VOLUME_BYTES_DATA", "7"),
     ("PLAN_CURRENT", "2"),
     ("PLAN_TARGET", "3"),
