@@ -75,6 +75,8 @@ pub enum DemoStep {
     Configure,
     /// Cut the power of the leader's node while records are written.
     LoseLeader,
+    /// Back up, lose all records by a mistake, and restore the second before. The type's client needs `drop`.
+    Restore,
     /// Kill a member's pod.
     Kill,
 }

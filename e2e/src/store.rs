@@ -1,5 +1,8 @@
 //! A BackupStore on a claim, for one namespace.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use anyhow::Result;
 use serde_json::json;
 
@@ -40,4 +43,12 @@ fn of_operator(kubectl: &Kubectl) -> Kubectl {
     let mut other = kubectl.clone();
     OPERATOR.clone_into(&mut other.namespace);
     other
+}
+
+/// A whole second that lies between what was written and what will be.
+pub fn moment() -> String {
+    sleep(Duration::from_secs(2));
+    let now = jiff::Timestamp::now().strftime("%FT%TZ").to_string();
+    sleep(Duration::from_secs(1));
+    now
 }

@@ -1,14 +1,13 @@
 //! A Database that is backed up can be had again: as of a backup, as of any moment where its log is stored, and after
 //! it was deleted. Types that make no backups have nothing to prove here.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Scene, profiles, scene};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
-use backlot_e2e::store;
+use backlot_e2e::store::{self, moment};
 use serde_json::json;
 
 #[test]
@@ -36,7 +35,7 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         tell(&source.wait_true("Protected")?);
         source.wait_ready(profile.members)?;
         tell(&back_up_under_writes(&source)?);
-        let moment = has_log
+        let before = has_log
             .then(|| restore_across_a_failover(&scene, &source, &store))
             .transpose()?;
         wait_for("a verified restore, and its Database gone", LIMIT, || {
@@ -64,8 +63,8 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         copy.write(101, 110)?;
         copy.verify(1, 110)?;
 
-        if let Some(moment) = moment {
-            let copy = source.restore("moment", &json!({"store": store, "time": moment}))?;
+        if let Some(before) = before {
+            let copy = source.restore("moment", &json!({"store": store, "time": before}))?;
             tell(&has_just(&scene, &copy, 150)?);
         }
         if let Some(mask) = &profile.mask {
@@ -102,7 +101,7 @@ fn back_up_under_writes(source: &Database) -> Result<String> {
 
 /// Answers a moment at which there were 150 records; restores a later one, at which another member led.
 fn restore_across_a_failover(scene: &Scene, source: &Database, store: &str) -> Result<String> {
-    let moment = now();
+    let before = moment();
     source.write(151, 160)?;
     let leader = source.leader()?.context("nobody leads")?;
     scene
@@ -110,18 +109,10 @@ fn restore_across_a_failover(scene: &Scene, source: &Database, store: &str) -> R
         .run(&["delete", "pod", &leader, "--grace-period=0", "--force"])?;
     source.write(161, 200)?;
     // No write follows: the engine finds nothing after this moment at which to stop.
-    let copy = source.restore("latest", &json!({"store": store, "time": now()}))?;
+    let copy = source.restore("latest", &json!({"store": store, "time": moment()}))?;
     has_just(scene, &copy, 200)?;
     copy.delete()?;
-    Ok(moment)
-}
-
-/// A whole second that lies between what was written and what will be.
-fn now() -> String {
-    sleep(Duration::from_secs(2));
-    let now = jiff::Timestamp::now().strftime("%FT%TZ").to_string();
-    sleep(Duration::from_secs(1));
-    now
+    Ok(before)
 }
 
 /// Waits for a copy, which must have the records up to `last` and not the next.

@@ -53,10 +53,7 @@ impl Drop for Server {
     }
 }
 
-#[test]
-#[ignore = "needs versitygw"]
-fn backups_and_logs_go_through_s3_over_tls() {
-    let directory = tempfile::tempdir().unwrap();
+fn serve(directory: &tempfile::TempDir) -> (Server, S3) {
     std::fs::create_dir_all(directory.path().join("root/vault")).unwrap();
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(directory.path().join("cert"), own.cert.pem()).unwrap();
@@ -77,7 +74,7 @@ fn backups_and_logs_go_through_s3_over_tls() {
             .arg(directory.path().join(file));
     }
     let arguments = format!("--access id --secret key --port {address} posix");
-    let _server = Server(
+    let server = Server(
         server
             .args(arguments.split(' '))
             .arg(directory.path().join("root"))
@@ -90,7 +87,6 @@ fn backups_and_logs_go_through_s3_over_tls() {
     };
     assert!((0..150).any(is_up));
 
-    let mut world = World::new();
     let s3 = S3 {
         bucket: "vault".into(),
         prefix: "backlot/test".into(),
@@ -98,6 +94,15 @@ fn backups_and_logs_go_through_s3_over_tls() {
         endpoint: Some(format!("https://localhost:{}", address.port())),
         certificate_authority: Some(own.cert.pem()),
     };
+    (server, s3)
+}
+
+#[test]
+#[ignore = "needs versitygw"]
+fn backups_and_logs_go_through_s3_over_tls() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_server, s3) = serve(&directory);
+    let mut world = World::new();
     let store =
         |world: &World, s3: &S3, key| Store::s3(world.runtime.handle(), s3, "id", key).unwrap();
     world.store = store(&world, &s3, "key");
