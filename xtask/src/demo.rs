@@ -158,9 +158,9 @@ fn lose_leader(story: &mut Story, cluster: &str, database: &Database) -> Result<
 }
 
 fn restore(story: &mut Story, database: &Database) -> Result<()> {
-    let (name, store) = (&database.name, store::make(&database.kubectl)?);
+    let (name, vault) = (&database.name, store::make(&database.kubectl)?);
     story.step(&format!("{name}: back it up, and store its log"), || {
-        database.edit(&json!({"backup": {"store": store, "logArchive": true}}))?;
+        database.edit(&json!({"backup": {"store": vault, "logArchive": true}}))?;
         database.wait_true("Protected")?;
         database.wait_ready(database.profile.members)
     })?;
@@ -168,7 +168,7 @@ fn restore(story: &mut Story, database: &Database) -> Result<()> {
     story.step(&what, || {
         let moment = store::moment();
         database.client(&["drop"])?;
-        let from = json!({"store": store, "time": moment});
+        let from = json!({"store": vault, "time": moment});
         let copy = database.restore(&format!("{name}-before"), &from)?;
         println!("  {}", copy.wait_true("Restored")?);
         copy.start_client(&install::client_image()?)?;

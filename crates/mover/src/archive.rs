@@ -1,7 +1,7 @@
 //! Brings logs from members' spools into the store, every minute.
 //!
 //! Invariants: a member lets a segment go only when the store has given back the same bytes; where copies of a
-//! segment differ the leader's counts, but none replaces what a mark has covered; a mark names a segment that is stored.
+//! segment differ the leader's counts, and the others are kept; a mark names a segment that is stored.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -89,14 +89,14 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
     let store = |force| {
         let rotated = rotate(site, force);
         let leader = rotated.as_ref().ok().map(|it| it.0);
-        let led = leader.map_or(Ok(()), |leader| drain(&log, leader, true, last, &now));
+        let led = leader.map_or(Ok(()), |leader| drain(&log, leader, true, &now));
         // They have what an earlier leader took with it. None of them holds up another, or the mark.
         let others = site
             .members
             .iter()
             .filter(|it| leader.is_none_or(|leader| leader.name() != it.name()));
         for member in others.filter(|_| led.is_ok()) {
-            if let Err(error) = drain(&log, &**member, false, last, &now) {
+            if let Err(error) = drain(&log, &**member, false, &now) {
                 tracing::warn!(
                     member = member.name(),
                     error = sentence(&error),
@@ -158,13 +158,7 @@ fn rotate(site: &Site, force: bool) -> Result<(&dyn Member, String)> {
 }
 
 /// Empties a spool.
-fn drain(
-    log: &Log,
-    member: &dyn Member,
-    leads: bool,
-    last: Option<&Mark>,
-    now: impl Fn() -> Timestamp,
-) -> Result<()> {
+fn drain(log: &Log, member: &dyn Member, leads: bool, now: impl Fn() -> Timestamp) -> Result<()> {
     let names = member.segments()?;
     let Some(first) = names.first() else {
         return Ok(());
@@ -173,10 +167,10 @@ fn drain(
     for name in &names {
         with_room(|| {
             let content = member.segment(name)?;
-            let may_replace = leads && last.is_none_or(|last| *name > last.segment);
-            match stored.get(name).map(|object| log.read(object)) {
-                Some(Ok(known)) if known == content => Ok(()),
-                Some(_) if !may_replace => log.add_spare(name, &content, now()),
+            let known = stored.get(name).map(|object| log.try_read(object));
+            match known.transpose()?.flatten() {
+                Some(known) if known == content => Ok(()),
+                Some(_) if !leads => log.add_spare(name, &content, now()),
                 _ => log.add(name, &content, now()),
             }
         })?;

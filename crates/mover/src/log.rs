@@ -128,6 +128,13 @@ impl Log {
 
     /// What an object holds.
     pub fn read(&self, object: &str) -> Result<Vec<u8>> {
+        let store = &self.store;
+        self.try_read(object)?
+            .with_context(|| format!("{store}/{object} is damaged, or has another password"))
+    }
+
+    /// The same; `None` when the store gives something else than was written.
+    pub fn try_read(&self, object: &str) -> Result<Option<Vec<u8>>> {
         let mut bytes = Vec::from(self.store.read(object, None)?);
         let mut open = || {
             let (nonce, sealed) = bytes.split_at_mut_checked(NONCE_LEN)?;
@@ -138,12 +145,7 @@ impl Log {
                 .ok()?;
             zstd::bulk::decompress(packed, SEGMENT_BYTES).ok()
         };
-        open().with_context(|| {
-            format!(
-                "{}/{object} is damaged, or has another password",
-                self.store
-            )
-        })
+        Ok(open())
     }
 
     fn write(&self, object: &str, content: &[u8]) -> Result<()> {

@@ -27,7 +27,7 @@ pub fn give(site: &Site, founder: &dyn Member, choice: &Choice) -> Result<Restor
     let repository = Repository::open(site)?.with_context(none)?;
     let all = repository.snapshots()?;
     ensure!(!all.is_empty(), none());
-    let snapshot = choose(&all, choice)?;
+    let snapshot = with_log(site, &all, choose(&all, choice)?, choice)?;
     let record = &snapshot.record;
     let log = Log::of(site, &record.cluster_uid)?;
     let end = end_of_log(&log, record, choice)?;
@@ -46,7 +46,8 @@ pub fn give(site: &Site, founder: &dyn Member, choice: &Choice) -> Result<Restor
         call(json!({"part": "segment", "segment": name}), &mut write)?;
     }
     let mut params = json!({"part": "end", "masked": choice.mask.is_some()});
-    let mut time = record.taken.finished.0;
+    // What was written while a backup was made need not be in it.
+    let mut time = record.taken.started.0;
     if let Some(end) = end {
         params["segment"] = json!(end.segment);
         time = choice.time.unwrap_or(Timestamp::from_second(end.time)?);
@@ -98,6 +99,31 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot> {
         choice.engine
     );
     Ok(snapshot)
+}
+
+/// An earlier backup in the place of one from which no log goes on, if its log leads past that.
+fn with_log<'a>(
+    site: &Site,
+    all: &'a [Snapshot],
+    chosen: &'a Snapshot,
+    choice: &Choice,
+) -> Result<&'a Snapshot> {
+    let Record {
+        cluster_uid, taken, ..
+    } = &chosen.record;
+    let is_base = |it: &&Snapshot| {
+        let other = &it.record.taken;
+        it.record.cluster_uid == *cluster_uid
+            && other.log_from.is_some()
+            && other.finished <= taken.finished
+    };
+    let base = all
+        .iter()
+        .rfind(is_base)
+        .filter(|_| taken.log_from.is_none() && choice.backup.is_none());
+    let Some(base) = base else { return Ok(chosen) };
+    let later = Log::of(site, cluster_uid)?.marks(taken.finished.0.as_second())?;
+    Ok(if later.is_empty() { chosen } else { base })
 }
 
 /// Up to where the log is needed; `None` when the backup is all.

@@ -104,6 +104,15 @@ pub async fn make(pilot: &Pilot) -> bool {
     true
 }
 
+/// Before a copy of another member's data: what the engine skips is in no segment of this spool. The next start
+/// begins it anew, and keeps what it has.
+pub async fn interrupt(pilot: &Pilot) {
+    if let Some(directory) = directory(pilot) {
+        // Mostly there is none.
+        let _ = disk::apart(move || std::fs::remove_file(directory.join(RECORD))).await;
+    }
+}
+
 /// Tells how far the store is, and removes a spool that nobody wants, as long as the process lives.
 pub async fn keep(pilot: Rc<Pilot>) {
     while let Some(directory) = directory(&pilot) {

@@ -108,7 +108,7 @@ pub(super) fn advance(
     }
     step.again = Some(SOON);
     // A Database that serves is backed up, also while its check waits.
-    !has_data || step.job.is_some()
+    !has_data || step.job.is_some() && state.is_ok()
 }
 
 /// What the founder says, and whether the data has arrived.

@@ -153,7 +153,7 @@ fn a_log_outlives_its_backup_by_one_and_nobody_forges_a_mark() {
 }
 
 #[test]
-fn a_member_that_lies_changes_nothing_that_a_mark_has_covered() {
+fn a_follower_replaces_no_segment_but_one_that_is_damaged() {
     let world = led();
     write(&world, "01");
     let mark = round(&world, None).unwrap();
@@ -166,21 +166,34 @@ fn a_member_that_lies_changes_nothing_that_a_mark_has_covered() {
         round(&world, Some(&mark)).is_err(),
         "two say that they lead"
     );
+    assert_eq!(stored(&world), ["01"]);
+    let objects = world.store.below("shop/orders/log/uid-1");
+    assert_eq!(objects.below("spares").list().unwrap().len(), 1);
+
+    objects
+        .write(&log(&world).segments("").unwrap()["01"], vec!["rot".into()])
+        .unwrap();
+    world.members[0].held().leads = false;
     world.members[0]
         .held()
         .spool
-        .insert("01".into(), "junk".into());
-    world.members[1].held().is_away = true;
+        .insert("01".into(), "01".into());
     round(&world, Some(&mark)).unwrap();
     assert_eq!(stored(&world), ["01"]);
+}
+
+#[test]
+fn a_backup_from_a_member_without_a_spool_hides_no_log() {
+    let world = led();
+    write(&world, "01");
+    world.back_up("with", 5).unwrap();
+    world.members[0].held().last = None;
+    world.back_up("without", 5).unwrap();
+    write(&world, "02");
+    round(&world, None).unwrap();
     assert_eq!(
-        world
-            .store
-            .below("shop/orders/log/uid-1/spares")
-            .list()
-            .unwrap()
-            .len(),
-        2
+        world.restore(json!({})).unwrap().last().unwrap().0["segment"],
+        "02"
     );
 }
 

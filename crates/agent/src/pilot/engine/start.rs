@@ -75,6 +75,7 @@ impl Pilot {
             (state.needs_copy(image), state.election.clone())
         };
         call.params.insert("replace".to_owned(), needs_copy.into());
+        spool::interrupt(self).await;
         let called = self.call(&call);
         tokio::pin!(called);
         let (outcome, is_overtaken) = tokio::select! {
