@@ -49,8 +49,8 @@ conform-test: ## Test the conformance kit: a good image passes, and images that 
 	cargo xtask image conform fake -- --level 2 --patience 120
 	cargo xtask image conform-selftest $(CAUGHT)
 
-e2e: ## The life of the types whose tests are quick, on a local cluster of its own, with real engines; TYPE=name for one type
-	cargo xtask e2e --promise life_of_every_type $(if $(TYPE),--type $(TYPE))
+e2e: ## Life and backups of the types whose tests are quick, on a local cluster of its own, with real engines; TYPE=name for one type
+	cargo xtask e2e --promise life_of_every_type --promise backups_are_restored $(if $(TYPE),--type $(TYPE))
 
 e2e-all: ## Every promise with every type on a local cluster of their own, and every broken image; longer, not part of make test
 	cargo xtask e2e $(if $(TYPE),--type $(TYPE),--all-types)
