@@ -7,4 +7,3 @@ pub mod database;
 pub mod faults;
 pub mod kubectl;
 pub mod profile;
-pub mod store;

@@ -8,7 +8,6 @@ mod container;
 mod elections;
 mod faults;
 mod life;
-mod mover;
 mod numbers;
 mod pilot;
 mod polls;

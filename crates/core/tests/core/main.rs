@@ -18,7 +18,6 @@ mod network;
 mod observed;
 mod parts;
 mod pods;
-mod protection;
 mod recovering;
 mod refusals;
 mod rolling;

@@ -122,8 +122,6 @@ impl State {
             election: None,
             health: self.health(agent),
             config: agent.config.clone(),
-            restored: false,
-            log: None,
             nearly_full: BTreeMap::new(),
             blocked: agent.blocked.clone(),
             operations: open

@@ -462,8 +462,6 @@ impl World {
                 durability: self.promises(name),
                 ..agent.config.clone()
             },
-            restored: false,
-            log: None,
             nearly_full: BTreeMap::new(),
             blocked: agent.blocked.clone(),
             operations: volume

@@ -76,12 +76,8 @@ objects:
             matchLabels:
               kubernetes.io/metadata.name: backlot-system
           podSelector:
-            matchExpressions:
-            - key: app.kubernetes.io/name
-              operator: In
-              values:
-              - backlot-operator
-              - backlot-mover
+            matchLabels:
+              app.kubernetes.io/name: backlot-operator
         ports:
         - port: 7443
           protocol: TCP
