@@ -165,17 +165,17 @@ const TRIALS: &[Trial] = &[
 
 /// Runs the kit on every broken image, or on those whose rule or check is named in `only`.
 pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
+    let is_called = |trial: &Trial, name: &String| name == trial.rule || name == trial.check;
+    let is_known = |name: &&String| TRIALS.iter().any(|trial| is_called(trial, name));
+    if let Some(name) = only.iter().find(|name| !is_known(name)) {
+        bail!("no broken image has a rule or check {name}");
+    }
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
     let fake = build(store, "fake")?;
     engine.give(&fake)?;
     let folder = store.subfolder("conform-selftest")?;
-    let named = |trial: &&Trial| {
-        only.is_empty()
-            || only
-                .iter()
-                .any(|name| name == trial.rule || name == trial.check)
-    };
+    let named = |trial: &&Trial| only.is_empty() || only.iter().any(|name| is_called(trial, name));
     let waiting = Mutex::new(TRIALS.iter().filter(named));
     let next = || {
         let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
