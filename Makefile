@@ -38,11 +38,11 @@ $(DENY):
 unit: ## Every test that needs neither a container engine nor a cluster
 	cargo test --workspace
 
-# Of the images that break a rule on purpose, those whose checks keep data and secrets; `make e2e-all` tries all.
+# Of the images that break a rule on purpose, some whose checks keep data and secrets; `make e2e-all` tries all.
 CAUGHT = manifest-keeps-the-standard starts-fenced crash-loses-nothing lost-majority-is-said \
 	wiped-volume-founds-nothing forgets-anybody no-secret-is-seen
 
-conform-test: ## Test the conformance kit: a good image passes, and images that lose data or tell secrets are caught
+conform-test: ## Test the conformance kit: a good image passes, and some that break a rule on purpose are caught
 	cargo xtask image conform fake -- --level 2 --patience 120
 	cargo xtask image conform-selftest $(CAUGHT)
 
@@ -50,8 +50,8 @@ e2e: ## The life of the types whose tests are quick, on a local cluster of its o
 	cargo xtask e2e --promise life_of_every_type $(if $(TYPE),--type $(TYPE))
 
 e2e-all: ## Every promise with every type on a local cluster of their own, and every broken image; longer, not part of make test
-	cargo xtask e2e $(if $(TYPE),--type $(TYPE),--all-types)
 	$(if $(TYPE),,cargo xtask image conform-selftest)
+	cargo xtask e2e $(if $(TYPE),--type $(TYPE),--all-types)
 
 install: ## Build the images and install the operator and the classes whose tests are quick on the cluster for development
 	cargo xtask install
