@@ -44,6 +44,16 @@ pub struct Profile {
     /// A mask that leaves the records 1 to 10 only, where the type applies masks.
     #[serde(default)]
     pub mask: Option<String>,
+    /// Two versions of the engine, the older first; one of them is the image's own. Without them an upgrade is to
+    /// another build of the same version.
+    #[serde(default)]
+    pub upgrade: Option<[String; 2]>,
+    /// What `backlot connect` gives the engine's shell on standard input, and a part of the answer, once record 1 is written.
+    #[serde(default)]
+    pub shell: Option<[String; 2]>,
+    /// The image's manifest.
+    #[serde(skip)]
+    pub manifest: Option<Manifest>,
     /// How its data is backed up, by the image's manifest.
     #[serde(skip)]
     pub backup: Option<backlot_standard::backup::Backup>,
@@ -114,7 +124,8 @@ impl Profile {
             class: class.to_owned(),
             live,
             restart,
-            backup: manifest.backup,
+            backup: manifest.backup.clone(),
+            manifest: Some(manifest),
             ..profile
         })
     }

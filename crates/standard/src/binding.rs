@@ -96,6 +96,9 @@ pub struct Binding {
     /// failover quick.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
+    /// Program and arguments of the engine's own shell, which connects by the binding in `/bindings/db`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<String>,
 }
 
 /// The `{word}`s of a template that are none of `known`. Braces around anything but letters, digits,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::binding::{MEMBER_PLACEHOLDERS, PLACEHOLDERS, unknown_placeholders};
+use crate::changes::{PointOfNoReturn, numbers};
 use crate::layout;
 use crate::manifest::{
     Component, Elections, Founding, Leadership, Manifest, MembershipChange, PortPurpose, StartOrder,
@@ -44,6 +45,7 @@ impl Manifest {
         self.check_volumes(&mut errors);
         self.check_binding(&mut errors);
         self.check_backup(&mut errors);
+        self.check_changes(&mut errors);
         for (index, secret) in self.secrets.iter().enumerate() {
             errors.name(&format!("secrets[{index}].name"), &secret.name);
             if !(16..=128).contains(&secret.generate.length) {
@@ -83,6 +85,26 @@ impl Manifest {
             }
         }
         errors.0
+    }
+
+    fn check_changes(&self, errors: &mut Errors) {
+        for (index, range) in self.upgrade.ranges.iter().enumerate() {
+            let field = |name: &str| format!("upgrade.ranges[{index}].{name}");
+            if numbers(&range.from).is_none() {
+                errors.add(field("from"), "is no release line; give one like \"4.0\"");
+            }
+            if range.point_of_no_return != PointOfNoReturn::None && range.why.is_empty() {
+                errors.add(field("why"), "is empty; say what cannot be undone");
+            }
+        }
+        for name in &self.upgrade.order {
+            if self.component(name).is_none() {
+                errors.add("upgrade.order", format!("`{name}` is no component"));
+            }
+        }
+        for (index, task) in self.maintenance.iter().enumerate() {
+            errors.name(&format!("maintenance[{index}].name"), &task.name);
+        }
     }
 
     fn check_components(&self, errors: &mut Errors) {

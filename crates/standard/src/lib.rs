@@ -7,6 +7,7 @@
 
 pub mod backup;
 pub mod binding;
+pub mod changes;
 pub mod config;
 pub mod environment;
 pub mod layout;
@@ -25,7 +26,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.4";
+pub const STANDARD: &str = "0.5";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

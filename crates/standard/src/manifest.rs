@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::Backup;
 use crate::binding::{Binding, SecretSpec};
+use crate::changes::{Resource, Task, Upgrade};
 use crate::config::Setting;
 use crate::verb::{Verb, VerbOverride};
 
@@ -69,6 +70,15 @@ pub struct Manifest {
     /// How data is backed up; absent where it cannot be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
+    /// From which other versions members take this one up.
+    #[serde(default, skip_serializing_if = "Upgrade::is_absent")]
+    pub upgrade: Upgrade,
+    /// What a member gets more of without a restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resize: Vec<Resource>,
+    /// Tasks of the verb `maintain`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maintenance: Vec<Task>,
     /// Deviations from the defaults of how verbs are run.
     #[serde(default)]
     pub verbs: BTreeMap<Verb, VerbOverride>,

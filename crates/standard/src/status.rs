@@ -60,6 +60,9 @@ pub struct MemberStatus {
     /// Volumes that are nearly full, by name: at least 80, 90 or 95 of 100.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub nearly_full: BTreeMap<String, u8>,
+    /// Size of the file systems of those, in bytes: a report of before a volume grew tells by it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub full_at_bytes: BTreeMap<String, u64>,
     /// Whether a whole backup was restored on the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
@@ -72,6 +75,22 @@ pub struct MemberStatus {
     /// Operations that are not yet done, and the last ones that ended (at most 8).
     #[serde(default)]
     pub operations: Vec<OperationReport>,
+}
+
+/// What `backlot-agent status` prints for a person at a member.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Inspection {
+    /// The report.
+    pub status: MemberStatus,
+    /// Thousandths of a core that the container used just now.
+    pub cpu_millis: Option<u64>,
+    /// Memory that it uses, without files that the kernel can drop.
+    pub memory_bytes: Option<u64>,
+    /// What is used of all its volumes.
+    pub used_bytes: u64,
+    /// What they can hold.
+    pub volume_bytes: u64,
 }
 
 /// What the members of a group agreed on.

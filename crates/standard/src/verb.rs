@@ -56,7 +56,7 @@ verbs! {
     Verify = "verify": "Check all data of a cluster that was restored.",
     RotateLog = "rotate-log": "End the present segment of the log, so that it can be stored.",
     UpgradePlan = "upgrade-plan": "Pure: ordered steps of an upgrade.",
-    UpgradeStep = "upgrade-step": "Run one step of an upgrade.",
+    UpgradeStep = "upgrade-step": "After all members run a new version: have the cluster use its formats.",
 }
 
 /// The agent runs one verb at a time in each lane; lanes run beside each other.
@@ -183,7 +183,7 @@ impl Verb {
             Verb::Backup | Verb::Verify => rule(Data, Running, Self_, 86_400, false),
             Verb::RotateLog => rule(Lifecycle, Running, Leader, 20, false),
             Verb::UpgradePlan => rule(Observe, Any, RunsOn::Any, 10, false),
-            Verb::UpgradeStep => rule(Lifecycle, Any, RunsOn::Any, 120, true),
+            Verb::UpgradeStep => rule(Lifecycle, Running, RunsOn::Any, 120, true),
         }
     }
 }

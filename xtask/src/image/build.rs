@@ -14,7 +14,7 @@ pub use super::archive::Built;
 use super::engine::Engine;
 use super::source::{self, Source};
 use super::store::Store;
-use super::{archive, base, binaries, process};
+use super::{archive, base, binaries, process, variant};
 
 /// Label that says what version of an engine an image brings.
 const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
@@ -42,7 +42,11 @@ pub fn build_all(store: &Store) -> Result<Vec<Built>> {
 
 /// Builds the image `name` and returns what to call it.
 pub fn build(store: &Store, name: &str) -> Result<Built> {
-    build_source(store, &source::find(store, name)?)
+    let source = match name.split_once('@') {
+        Some((name, version)) => variant::of(store, &source::find(store, name)?, version)?,
+        None => source::find(store, name)?,
+    };
+    build_source(store, &source)
 }
 
 /// Builds an image, or finds that it is built.

@@ -19,6 +19,7 @@ mod outdated;
 mod source;
 mod store;
 mod types;
+mod variant;
 
 use backlot_dev_cluster::{packages, process};
 use clap::Subcommand;
@@ -47,7 +48,7 @@ pub fn run_once(
 pub enum Command {
     /// Build images, or say that they are built, and print their digests.
     Build {
-        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`.
+        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`; `NAME@VERSION` for another version of the engine.
         #[arg(required_unless_present = "all")]
         names: Vec<String>,
         /// Build every image of the checkout.
