@@ -10,5 +10,9 @@
       <artifactId>kafka-quotas-plugin</artifactId><version>0.4.0</version></dependency>
     <dependency><groupId>io.prometheus.jmx</groupId>
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><!-- for the shell, without Connect -->
+      <artifactId>kafka-tools</artifactId><version>4.1.2</version><exclusions>
+      <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
+    </dependency>
   </dependencies>
 </project>

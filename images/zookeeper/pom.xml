@@ -10,5 +10,9 @@
       <artifactId>snappy-java</artifactId><version>1.1.10.8</version></dependency>
     <dependency><groupId>io.prometheus.jmx</groupId>
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
+    <dependency><groupId>commons-cli</groupId><!-- for the shell -->
+      <artifactId>commons-cli</artifactId><version>1.9.0</version></dependency>
+    <dependency><groupId>ch.qos.logback</groupId><!-- 3.9 does not bring it along -->
+      <artifactId>logback-classic</artifactId><version>1.3.15</version></dependency>
   </dependencies>
 </project>

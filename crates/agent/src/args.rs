@@ -11,11 +11,12 @@ use backlot_standard::layout;
 use crate::paths::Paths;
 
 /// Printed beside an error.
-pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | keeper | inspect | probe | call VERB | version
+pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | keeper | inspect | probe | status | call VERB | version
   install DIRECTORY  copies this binary to DIRECTORY/backlot-agent
   keeper             runs as the first process of a member's container
   inspect            serves the image's manifest to the operator
   probe              exit code 0 when the member's pilot answers
+  status             prints the member's report, and what it uses
   call VERB [--changing] [--kill-after-ms N] [KEY=VALUE...]
                      calls a verb of this member once, as the agent would, and prints its answer; KEY is a
                      dotted path into the request, VALUE is JSON or else a text";
@@ -31,6 +32,8 @@ pub enum Command {
     Inspect(Settings),
     /// Asks whether the pilot lives.
     Probe(Settings),
+    /// Prints the pilot's report.
+    Status(Settings),
     /// Copies the binary into a directory.
     Install(PathBuf),
     /// Runs one verb and ends with everything it started.
@@ -178,6 +181,7 @@ pub fn parse(mut arguments: impl Iterator<Item = OsString>) -> Result<Command, A
         "pilot" => Ok(Command::Pilot(settings(arguments)?)),
         "inspect" => Ok(Command::Inspect(settings(arguments)?)),
         "probe" => Ok(Command::Probe(settings(arguments)?)),
+        "status" => Ok(Command::Status(settings(arguments)?)),
         "install" => Ok(Command::Install(
             arguments
                 .next()

@@ -150,7 +150,9 @@ fn make_request(
         address: &member.address,
         volume: &volume,
         history: marks::history(&directory, volume.is_own()),
-        memory_limit: member.memory_limit,
+        memory_limit: member
+            .memory_limit
+            .max(session.as_ref().map_or(0, |it| it.raised_memory)),
         applied: session.as_ref().map(|session| &session.applied),
     };
     let call = Call {

@@ -7,6 +7,7 @@
 
 pub mod args;
 pub mod by_hand;
+pub mod cgroup;
 pub mod clock;
 pub mod hex;
 pub mod install;
@@ -36,6 +37,7 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(Command::Pilot(settings)) => pilot::run(settings),
         Ok(Command::Inspect(settings)) => pilot::api::inspect::run(&settings),
         Ok(Command::Probe(settings)) => probe::run(&settings.paths),
+        Ok(Command::Status(settings)) => pilot::api::local::print(&settings.paths),
         Ok(Command::Install(directory)) => install::run(&directory),
         Ok(Command::RunVerb(call)) => verb_process::run(&call),
         Ok(Command::Call(arguments)) => by_hand::run(&arguments),

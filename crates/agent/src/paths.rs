@@ -62,6 +62,11 @@ impl Paths {
     pub fn probe(&self) -> PathBuf {
         self.session().join("probe")
     }
+
+    /// Socket on which it gives its report.
+    pub fn status(&self) -> PathBuf {
+        self.session().join("status")
+    }
 }
 
 #[cfg(test)]

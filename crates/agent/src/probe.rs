@@ -37,9 +37,8 @@ fn ask(socket: &Path) -> io::Result<()> {
 }
 
 /// The pilot's side: takes the socket over from an earlier pilot.
-pub fn listen(paths: &Paths) -> io::Result<UnixListener> {
-    let socket = paths.probe();
-    match std::fs::remove_file(&socket) {
+pub fn listen(socket: &Path) -> io::Result<UnixListener> {
+    match std::fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => UnixListener::bind(socket),
     }

@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::DurabilityLevel;
-use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
+pub use crate::changes::{Approval, ChangePolicy, HeldPlan, Window};
+pub use crate::group::{
+    Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
+};
+pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
 
 /// What a user wants of a database cluster.
@@ -57,7 +61,7 @@ pub struct DatabaseSpec {
     #[x_kube(validation = Rule::new("self == oldSelf").message("spec.class is immutable; create \
                                                                 another Database and move the data"))]
     pub class: String,
-    /// Version of the class; the newest when absent.
+    /// Version of the class; its default when absent. Another one is an upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub version: Option<String>,
@@ -71,10 +75,7 @@ pub struct DatabaseSpec {
     pub resources: Resources,
     /// Volume of each member.
     #[serde(default)]
-    #[x_kube(validation = Rule::new("has(self.className) == has(oldSelf.className) && \
-                                     (!has(self.className) || self.className == \
-                                     oldSelf.className)").message("spec.storage.className is immutable"),
-             validation = Rule::new("self.accessMode == oldSelf.accessMode").message("spec.storage.accessMode is immutable"))]
+    #[x_kube(validation = Rule::new("self.accessMode == oldSelf.accessMode").message("spec.storage.accessMode is immutable"))]
     pub storage: Storage,
     /// Settings of the engine, by key. What there is, with limits and defaults: kubectl get
     /// databaseimages -o yaml.
@@ -88,7 +89,13 @@ pub struct DatabaseSpec {
     pub durability: Option<DurabilityLevel>,
     /// Where members may run.
     #[serde(default)]
+    #[x_kube(validation = Rule::new("has(self.zoneLabel) == has(oldSelf.zoneLabel) && \
+                                     (!has(self.zoneLabel) || self.zoneLabel == \
+                                     oldSelf.zoneLabel)").message("spec.placement.zoneLabel is immutable: engines keep their zones"))]
     pub placement: Placement,
+    /// When edits are carried out: approval, and a maintenance window.
+    #[serde(default, skip_serializing_if = "ChangePolicy::is_absent")]
+    pub changes: ChangePolicy,
     /// Whether the operator leaves the database alone: it observes and keeps routes, and changes
     /// nothing else.
     #[serde(default)]
@@ -131,11 +138,11 @@ pub struct Resources {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow, they never shrink.
+    /// Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow; for smaller ones members are moved, after an approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub size: Option<Scalar>,
-    /// Name of the StorageClass; the cluster's default when absent.
+    /// Name of the StorageClass; the cluster's default when absent. For another one members are moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub class_name: Option<String>,
@@ -143,6 +150,24 @@ pub struct Storage {
     /// storage driver offers. Immutable.
     #[serde(default)]
     pub access_mode: AccessMode,
+    /// Volumes grow by themselves; size is the least that they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_grow: Option<AutoGrow>,
+}
+
+/// When one volume of a component fills up, all get a step more.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AutoGrow {
+    /// Percent of a volume in use at which it grows: 80, 90 or 95; 80 when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = [80, 90, 95]))]
+    pub threshold: Option<u8>,
+    /// By how much, e.g. "10Gi".
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub step: Scalar,
+    /// Up to which size.
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub max: Scalar,
 }
 
 /// Access modes of volumes, in Kubernetes' words.
@@ -153,20 +178,6 @@ pub enum AccessMode {
     ReadWriteOnce,
     /// One pod: the storage driver itself keeps a second one out.
     ReadWriteOncePod,
-}
-
-/// Where members may run. Members always prefer different nodes and zones.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Placement {
-    /// Labels that a node must have.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "crate::schema::node_selector")]
-    pub node_selector: BTreeMap<String, String>,
-    /// Taints that members tolerate.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(schema_with = "crate::schema::tolerations")]
-    pub tolerations: Vec<Toleration>,
 }
 
 /// What becomes of volumes and credentials.
@@ -247,10 +258,19 @@ pub struct DatabaseStatus {
     /// When the last Operation was made that restarts all members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_ordered: Option<Time>,
+    /// The plan that waits for an approval or a backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<HeldPlan>,
+    /// Who led last, and since when.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_leader: Option<LastLeader>,
+    /// The last Operations that must not be taken up twice, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<TakenRequest>,
     /// What can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<ProtectionStatus>,
-    /// Ready, Available, Progressing, Degraded; with backups Protected; after a restore Restored.
+    /// Ready, Available, Progressing, Degraded, UpToDate; with backups Protected; after a restore Restored.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
@@ -263,169 +283,25 @@ pub struct BindingReference {
     pub name: String,
 }
 
-/// A group (shard) of a component.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct GroupStatus {
-    /// Component.
-    pub component: String,
-    /// Shard.
-    pub shard: u32,
-    /// The only member that may ever found this group; written before it is told to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub founder: Option<Founder>,
-    /// Whether it was founded.
-    pub founded: bool,
-    /// The decided leader, for types whose agents elect.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub leader: Option<String>,
-    /// Epoch of that decision.
-    pub epoch: u64,
-    /// How long a leader stays one without hearing a majority, where members elect; absent where the
-    /// operator names the leader.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lease_milliseconds: Option<u64>,
-    /// Names of the members for which data was last spread, for types that rebalance.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rebalanced_for: Option<String>,
-    /// How often data was spread.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub rebalances: u64,
-    /// Number of the revision that members are to run.
-    #[serde(skip_serializing_if = "is_none_yet")]
-    pub revision: u32,
-    /// What members' pods are made from: those that members run, and the wanted one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub revisions: Vec<Revision>,
-    /// What is being changed; written before anything is done about it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub changes: Vec<Change>,
-    /// Members.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub members: Vec<MemberRecord>,
-}
-
-/// The founding record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Founder {
+/// The last switchover or failover that the operator saw.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LastLeader {
     /// The member.
     pub member: String,
-    /// Identity of its volume.
-    pub incarnation: String,
-    /// Its zone. Absent: the cluster has no zones, also when nodes get some later.
+    /// Who led before it; absent for the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
+    pub after: Option<String>,
+    /// When it was first seen to lead.
+    pub since: Time,
 }
 
-/// What a member's pod is made from, as far as users and classes decide it. Never changed: an edit
-/// makes another one, and members take it up one after the other.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Revision {
-    /// Number, unique in the group; also a label of the pod.
-    pub number: u32,
-    /// Image, pinned by digest.
-    pub image: String,
-    /// Engine version in that image.
-    pub version: String,
-    /// Memory limit and request in bytes.
-    pub memory_bytes: u64,
-    /// CPU limit and request in thousandths of a core; 0 = none.
-    pub cpu_millis: u64,
-    /// Size that volumes got only by a new pod, because their driver enlarges no file system that is
-    /// mounted; 0 = none.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub volume_bytes: u64,
-    /// The last order to restart that the pod has followed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub restart_ordered: Option<Time>,
-    /// Where the pod may run.
-    pub placement: Placement,
-}
-
-/// A change of a group's members.
+/// An Operation that was taken up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Change {
-    /// What is done.
-    pub kind: ChangeKind,
-    /// The member that comes, goes, restarts or takes up a revision.
-    pub member: String,
-    /// The member that was asked to carry it out. Until somebody was asked, reverting the spec takes
-    /// the change back.
+pub struct TakenRequest {
+    /// Its UID.
+    pub uid: String,
+    /// Its `spec.requestId`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<String>,
-    /// Id of the operation that it was asked for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operation: Option<String>,
-    /// How often it had to be begun anew.
-    #[serde(default, skip_serializing_if = "is_none_yet")]
-    pub round: u32,
-    /// When it began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
-}
-
-impl Change {
-    /// A change that nobody was asked for yet.
-    pub fn new(kind: ChangeKind, member: &str) -> Self {
-        Self {
-            kind,
-            member: member.to_owned(),
-            asked: None,
-            operation: None,
-            round: 0,
-            since: None,
-        }
-    }
-}
-
-/// Kinds of changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum ChangeKind {
-    /// A member becomes part of the engine's membership.
-    Join,
-    /// A member leaves it for good.
-    Leave,
-    /// Data is spread over the members.
-    Rebalance,
-    /// A member restarts for its settings.
-    Restart,
-    /// A member's pod is replaced by one of a newer revision.
-    Update,
-}
-
-/// What is remembered of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberRecord {
-    /// Name of the member and its pod.
-    pub name: String,
-    /// Ordinal in its group.
-    pub ordinal: u32,
-    /// Where it is in its life.
-    pub state: backlot_standard::request::MemberState,
-    /// Number of the revision that its pod is made from.
-    #[serde(default)]
-    pub revision: u32,
-    /// Identity of its volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub incarnation: Option<String>,
-    /// Zone of the node on which its volume was first used, in a cluster that was founded with zones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
-    /// The engine's own id of it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub engine_id: Option<String>,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-fn is_none_yet(number: &u32) -> bool {
-    *number == 0
+    pub request_id: Option<String>,
 }

@@ -42,7 +42,7 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct DatabaseClassSpec {
-    /// Images of this type, newest last. A Database without spec.version takes the last one.
+    /// Images of this type, newest last. A Database without spec.version takes the default.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["version".into()]))]
     pub versions: Vec<ClassVersion>,
@@ -53,7 +53,7 @@ pub struct DatabaseClassSpec {
 }
 
 /// One image of a type.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClassVersion {
     /// The version as Databases name it, e.g. "15" or "15.18".
@@ -62,6 +62,22 @@ pub struct ClassVersion {
     /// The image. A tag is resolved once and pinned by digest.
     #[schemars(length(min = 1, max = 512))]
     pub image: String,
+    /// Whether new Databases take it; those on an earlier one are not UpToDate. Without any, the last that is not
+    /// deprecated is the default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub default: bool,
+    /// Whether Databases should leave it. They go on running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deprecated: bool,
+}
+
+impl DatabaseClassSpec {
+    /// The version that a new Database takes unless it names one.
+    pub fn default_version(&self) -> Option<&ClassVersion> {
+        self.versions
+            .iter()
+            .max_by_key(|it| (it.default, !it.deprecated))
+    }
 }
 
 /// What the operator knows about the images of a class.

@@ -57,3 +57,7 @@ pub const MOVER: &str = "backlot-mover";
 pub const CONTENT: &str = "backlot.dev/content";
 /// Annotation of a VolumeSnapshot: a time at which it was cut, and its member had led all the while.
 pub const CUT_BY: &str = "backlot.dev/cut-by";
+/// Annotation of a Database: hash of the plan that a person has approved.
+pub const APPROVED: &str = "backlot.dev/approved";
+/// Annotation of a claim that grows by itself: size of the file system that was last found full.
+pub const FULL_AT: &str = "backlot.dev/full-at";

@@ -9,6 +9,7 @@
 )]
 pub mod backup;
 pub mod backup_store;
+mod changes;
 pub mod database;
 #[expect(
     clippy::duplicated_attributes,
@@ -20,6 +21,7 @@ pub mod database_class;
     reason = "each printer column has a type and a path"
 )]
 pub mod database_image;
+mod group;
 pub mod job;
 pub mod labels;
 #[expect(
@@ -27,6 +29,7 @@ pub mod labels;
     reason = "each printer column has a type and a path"
 )]
 pub mod operation;
+mod placement;
 pub mod protection;
 pub mod volume_snapshot;
 

@@ -1,6 +1,6 @@
 //! `Operation`: a one-shot act on a Database, for what no edit of a spec can say.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -39,10 +39,14 @@ use crate::protection::RestoreFrom;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("[has(self.restart), has(self.switchover), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)")
-        .message("spec: name one act, restart, switchover, recoverQuorum or restore"),
-    validation = Rule::new("self == oldSelf")
-        .message("spec is immutable: an Operation is done once. Create another one")
+    validation = Rule::new("[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)")
+        .message("spec: name one act, restart, switchover, rebuild, maintain, recoverQuorum or restore"),
+    validation = Rule::new("!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))")
+        .message("spec.restore takes no requestId, notAfter or cancel: its consent `replaces` holds once"),
+    validation = Rule::new("self.database == oldSelf.database && self.?restart == oldSelf.?restart && self.?switchover == oldSelf.?switchover && \
+                            self.?rebuild == oldSelf.?rebuild && self.?maintain == oldSelf.?maintain && self.?recoverQuorum == oldSelf.?recoverQuorum && \
+                            self.?restore == oldSelf.?restore && self.?requestId == oldSelf.?requestId && self.?notAfter == oldSelf.?notAfter")
+        .message("spec is immutable, but for cancel: an Operation is done once. Create another one")
 )]
 pub struct OperationSpec {
     /// Name of the Database, in the same namespace.
@@ -54,12 +58,45 @@ pub struct OperationSpec {
     /// Another member leads from now on, without the loss of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switchover: Option<Switchover>,
+    /// A new member with new volumes takes the place of one, and gets its data from the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
+    /// A task that the type offers; kubectl backlot explain CLASS lists them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintain: Option<Maintain>,
     /// Members that are left go on after a majority is lost for good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover_quorum: Option<RecoverQuorum>,
     /// All members stop, and new ones begin with a backup. Names and passwords stay; the old volumes are set aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
+    /// The Database remembers its last 64: an Operation that is made again with the same one does nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub request_id: Option<String>,
+    /// It is cancelled when it is not done by then, e.g. 2026-01-31T04:00:00Z.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::moment")]
+    pub not_after: Option<Time>,
+    /// Nothing more is begun for it; what a member is at goes on to its end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancel: bool,
+}
+
+/// The rebuild of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rebuild {
+    /// The member, e.g. `orders-1`.
+    #[schemars(length(min = 1, max = 63))]
+    pub member: String,
+}
+
+/// Maintenance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Maintain {
+    /// Name of the task.
+    #[schemars(length(min = 1, max = 63))]
+    pub task: String,
 }
 
 /// A rolling restart.
@@ -106,12 +143,18 @@ pub struct OperationStatus {
     /// Who led when it began; recorded before anybody is asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Who is to lead.
+    /// Who is to lead, or is at the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Number of the election by which `from` led: one is asked for, not several.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// Members that have done the task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub done: Vec<String>,
+    /// When its turn came, if it had to wait for another Operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queued_until: Option<Time>,
     /// Complete, and Failed when it never will be.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

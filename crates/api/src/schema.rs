@@ -30,8 +30,17 @@ pub fn settings(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Labels of nodes, as long as Kubernetes lets them be.
-pub fn node_selector(_: &mut SchemaGenerator) -> Schema {
+/// Annotations; they are kept with every revision.
+pub fn annotations(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "maxProperties": 16,
+        "additionalProperties": {"type": "string", "maxLength": 1024}
+    })
+}
+
+/// Labels, as long as Kubernetes lets them be.
+pub fn labels(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
         "maxProperties": 32,

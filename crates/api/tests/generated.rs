@@ -34,7 +34,7 @@ fn the_charts_crds_are_fresh() {
 }
 
 #[test]
-fn a_database_has_fewer_than_sixty_fields() {
+fn a_database_has_fewer_than_eighty_fields() {
     fn count(schema: &serde_json::Value) -> usize {
         let properties = schema["properties"].as_object().into_iter().flatten();
         let nested: usize = properties.map(|(_, property)| 1 + count(property)).sum();
@@ -47,7 +47,7 @@ fn a_database_has_fewer_than_sixty_fields() {
     }
     let crd = serde_json::to_value(Database::crd()).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    assert!(count(spec) < 60, "{} fields", count(spec));
+    assert!(count(spec) < 80, "{} fields", count(spec));
 }
 
 #[test]

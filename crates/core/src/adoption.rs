@@ -240,6 +240,7 @@ pub(crate) fn stored_group(
         epoch: recorded.epoch,
         lease_milliseconds: recorded.lease_milliseconds,
         revisions: recorded.revisions,
+        upgrade: recorded.upgrade,
         ..GroupStatus::default()
     };
     let image = wanted.adopted.as_ref().and_then(|it| it.image.as_ref());
@@ -405,6 +406,7 @@ fn recorded_group(
         epoch: group.epoch,
         lease_milliseconds: group.lease_milliseconds,
         revisions: group.revisions.iter().filter(is_run).cloned().collect(),
+        upgrade: group.upgrade.clone(),
         members,
     }
 }

@@ -1,11 +1,12 @@
 //! Decisions about a DatabaseClass: which images to inspect, what an inspection means, which
 //! version a Database gets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use backlot_api::database_class::{ClassVersion, DatabaseClassStatus, InspectedVersion};
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
+use backlot_standard::changes::{PointOfNoReturn, Resource};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -137,6 +138,25 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             ));
         }
     }
+    let mut ranges = manifest.upgrade.ranges.iter();
+    let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
+    let declared = [
+        (Verb::UpgradeStep, has_step),
+        (Verb::Maintain, !manifest.maintenance.is_empty()),
+        (
+            Verb::Reconfigure,
+            manifest.resize.contains(&Resource::Memory),
+        ),
+    ];
+    let lacks = |(verb, is_needed): &(Verb, bool)| {
+        *is_needed && !verbs.iter().any(|known| known == verb.name())
+    };
+    if let Some((verb, _)) = declared.into_iter().find(lacks) {
+        return Some(format!(
+            "/db/verbs lacks {}, which its manifest counts on",
+            verb.name()
+        ));
+    }
     let needed = [Verb::Render, Verb::Health, Verb::Role].map(Verb::name);
     let missing: Vec<_> = needed
         .into_iter()
@@ -176,7 +196,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     let chosen = database.spec.version.as_ref().or(before);
     let version = match chosen {
         Some(chosen) => versions.iter().find(|version| version.version == *chosen),
-        None => versions.last(),
+        None => class.spec.default_version(),
     };
     let Some(version) = version else {
         let known: Vec<_> = versions
@@ -217,6 +237,27 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
             format!("image {} is to be inspected again", version.image),
         ),
     }
+}
+
+/// The same, and the images that its members run.
+pub fn images_of<I: Deref<Target = DatabaseImage>>(
+    database: &Database,
+    recorded: &Recorded,
+    class: Option<&DatabaseClass>,
+    find: impl Fn(&str) -> Option<I>,
+) -> (ImageFacts, BTreeMap<String, UsableImage>) {
+    let wanted = image_of(database, recorded, class, &find);
+    let known = |pinned: &String| {
+        let image = find(pinned)?;
+        let version = recorded.class_version.as_ref();
+        let version = version.unwrap_or(&image.spec.manifest.version);
+        Some((pinned.clone(), usable(&image, pinned, version)))
+    };
+    let mut images: BTreeMap<_, _> = recorded.images.iter().filter_map(known).collect();
+    if let ImageFacts::Usable(image) = &wanted {
+        images.insert(image.pinned.clone(), (**image).clone());
+    }
+    (wanted, images)
 }
 
 /// What is remembered of the images of a Database's members: in its status and, when that is gone, on

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::{Founder, MemberRecord, Revision};
+use backlot_api::database::{Founder, MemberRecord, Revision, UpgradeRecord};
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
 use kube::ResourceExt;
@@ -62,6 +62,9 @@ pub struct FoundedGroup {
     /// What their pods are made from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<Revision>,
+    /// An upgrade that has not ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeRecord>,
 }
 
 impl FoundingRecord {

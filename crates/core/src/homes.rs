@@ -25,9 +25,23 @@ fn selector(term: &NodeSelectorTerm) -> Option<String> {
         let name = label.key.rsplit('/').next().unwrap_or_default();
         label.operator == "In" && NAMES_OF_NODES.contains(&name)
     };
-    if term.match_fields.is_some() || !labels.iter().any(names_a_node) {
-        return None;
-    }
+    labels.iter().any(names_a_node).then(|| by_labels(term))?
+}
+
+/// Selectors of the nodes that can have a volume and also have `labels`; `None` when any node can, or that cannot be told.
+pub fn selectors_with(volume: &PersistentVolume, labels: &str) -> Option<Vec<String>> {
+    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
+    let terms = affinity.required.as_ref()?.node_selector_terms.iter();
+    terms
+        .map(|term| Some(format!("{},{labels}", by_labels(term)?)))
+        .collect()
+}
+
+fn by_labels(term: &NodeSelectorTerm) -> Option<String> {
+    let labels = term
+        .match_expressions
+        .as_ref()
+        .filter(|it| term.match_fields.is_none() && !it.is_empty())?;
     let parts: Option<Vec<_>> = labels.iter().map(requirement).collect();
     parts.map(|parts| parts.join(","))
 }

@@ -1,7 +1,7 @@
 //! The pure decisions of Backlot: what was observed goes in, what is to be done and said comes out.
 //!
 //! [`snapshot`] → [`validate`] → [`reconcile`] → [`status`]; [`plan`] holds the types of what is to be
-//! done, [`build`] makes the objects, [`routes`] the
+//! done, [`preview`] tells beforehand what an edit will do, [`build`] makes the objects, [`routes`] the
 //! endpoints, [`class`] looks after images, [`protection`] after backups. Invariant: no IO, no async runtime, no clock, no
 //! randomness, no environment; `now` is an argument. The same functions serve the operator and
 //! its tests.
@@ -13,6 +13,7 @@ pub mod homes;
 pub mod names;
 pub mod plan;
 pub mod pods;
+pub mod preview;
 pub mod protection;
 pub mod quantity;
 pub mod reconcile;
@@ -25,11 +26,14 @@ pub mod wanted;
 
 mod adoption;
 mod aside;
+mod calendar;
 mod change;
 mod cluster;
 mod course;
 mod deletion;
 mod founding_record;
+mod gates;
+mod groups;
 mod objects;
 pub mod origin;
 mod reason;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::{DeletionPolicy, GroupStatus, MemberRecord, Revision};
+use backlot_api::database::{ChangeKind, DeletionPolicy, GroupStatus, MemberRecord, Revision};
 use backlot_api::{Shared, labels};
 use backlot_standard::request::MemberState;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,7 +17,7 @@ use crate::cluster::Group;
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, label, named};
-use crate::wanted::Wanted;
+use crate::wanted::{Wanted, WantedComponent};
 use crate::{aside, names, origin, pods, protection, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
@@ -201,8 +201,11 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
     for (volume, name) in names::claims(&group.wanted.manifest, &member.name) {
         let Some(claim) = group.snapshot.objects.claim(&name) else {
             let shard = group.record.shard;
-            let (wanted, component) = (group.wanted, group.component);
-            let mut claim = build::claim(wanted, component, member, shard, &volume, &name);
+            let component = WantedComponent {
+                storage_bytes: volumes::size(group, &volume),
+                ..group.component.clone()
+            };
+            let mut claim = build::claim(group.wanted, &component, member, shard, &volume, &name);
             let database = &group.snapshot.database;
             let is_to_found =
                 !next.founded && next.founder.is_none() && next.members.first() == Some(member);
@@ -241,7 +244,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                 ),
             ));
         } else {
-            volumes::grow(group, member, claim, plan);
+            volumes::grow(group, member, &volume, claim, plan);
         }
     }
     may_run
@@ -327,6 +330,9 @@ pub(crate) fn member_pod(
         image,
         operator: &group.snapshot.operator,
         is_from_snapshot: is_from_snapshot(group, &member.name),
+        succeeds: (group.changes(ChangeKind::Move))
+            .find_map(|change| Some(group.member(&change.member)?.ordinal))
+            .filter(|_| member.state != MemberState::Joined),
     })
 }
 
@@ -377,12 +383,17 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
         .filter(|claim| belongs_to(*claim, cluster_uid))
         .filter(|claim| annotation(*claim, labels::LEFT).is_none())
         .collect();
+    // Nobody has seen that the others have all that a sick member had.
+    let policy = match group.change(ChangeKind::Rebuild, &member.name) {
+        Some(_) => DeletionPolicy::Retain,
+        None => group.wanted.deletion_policy,
+    };
     for claim in claims
         .iter()
         .filter(|claim| claim.metadata.deletion_timestamp.is_none())
     {
         let target = Target::of(Kind::Claim, *claim);
-        match group.wanted.deletion_policy {
+        match policy {
             // Marked before anything goes: a Database that takes the volumes back must not take this
             // one for a member's.
             DeletionPolicy::Retain => plan.writes.push(Write::Patch {

@@ -1,6 +1,6 @@
 //! The acts of one reconcile, as data: what is recorded, written, told and asked.
 
-use backlot_api::database::GroupStatus;
+use backlot_api::database::{GroupStatus, HeldPlan};
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
 use serde_json::Value;
@@ -18,6 +18,8 @@ pub struct Plan {
     pub groups: Vec<GroupStatus>,
     /// What is going on, for status: the first is what people see.
     pub activities: Vec<Activity>,
+    /// What waits for a person, for status.
+    pub held: Option<HeldPlan>,
     /// Things that happened, told once.
     pub events: Vec<Event>,
     /// Writes to the Kubernetes API, in order.
@@ -59,6 +61,13 @@ pub enum Write {
         target: Target,
         /// The merge patch, without the guards.
         patch: Value,
+    },
+    /// Other requests and limits for the engine of a pod that runs, guarded by its UID.
+    Resize {
+        /// The pod.
+        target: Target,
+        /// The container's `resources`.
+        resources: Value,
     },
     /// Delete, after a fresh read that still shows this UID.
     Delete {

@@ -10,13 +10,15 @@ use crate::snapshot::label;
 
 /// Number of the first revision of a group, also that of pods without a label.
 const FIRST_REVISION: u32 = 1;
+/// The revision that a pod names while it is resized: none that is ever wanted.
+pub const BETWEEN_REVISIONS: u32 = 0;
 /// Seconds in which a new pod finds its volumes and a node.
 const PLACED_SECONDS: i64 = 10;
 /// Seconds after its grace period in which a pod is still on its way out.
 const LATE_SECONDS: i64 = 60;
 
 /// Number of the revision that a pod was made from.
-pub(crate) fn revision(pod: &Pod) -> u32 {
+pub fn revision(pod: &Pod) -> u32 {
     let number = label(pod, labels::REVISION).and_then(|number| number.parse().ok());
     number.unwrap_or(FIRST_REVISION)
 }

@@ -77,6 +77,7 @@ pub(crate) fn refuse(reason: &'static str, message: impl Into<String>) -> Refusa
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
         "DurabilityPending",
+        "MoveRefused",
         "NameTaken",
         "SecretMissing",
         "SettingsNotApplied",

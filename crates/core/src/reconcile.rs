@@ -6,12 +6,13 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use crate::cluster::Group;
+use crate::groups::groups;
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::paused;
 use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
-use crate::wanted::{Wanted, WantedComponent};
-use crate::{adoption, aside, build, change, deletion, objects, revision, stopping, view, volumes};
+use crate::wanted::Wanted;
+use crate::{adoption, aside, build, change, deletion, objects, stopping, view, volumes};
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
 pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
@@ -21,10 +22,16 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
     if let Some(restore) = aside::due(&snapshot.database) {
         return aside::plan(snapshot, restore);
     }
-    match &validation.followed {
+    let mut plan = match &validation.followed {
         Some(wanted) => follow(snapshot, wanted),
         None => Plan::untouched(snapshot),
+    };
+    if let Some(held) = &validation.held {
+        // Also in the place of an upgrade's last step: one plan is shown at a time.
+        plan.held = Some(held.plan.clone());
+        plan.activities.splice(0..0, held.why.clone());
     }
+    plan
 }
 
 /// Plans one reconcile for a valid spec.
@@ -41,6 +48,7 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
         );
     }
     stopping::start(snapshot, &mut next);
+    change::note_upgrade(&groups, &mut next, &mut plan);
     for (group, next) in groups.iter().zip(&mut next) {
         plan.activities.extend(change::resize(group, next));
         for member in next
@@ -93,54 +101,6 @@ fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut pla
     plan.groups = records;
     keep_finalizer(snapshot, wanted, &mut plan);
     plan
-}
-
-/// Every group that has members or is to have some, with its next record.
-pub(crate) fn groups<'a>(
-    snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
-) -> (Vec<Group<'a>>, Vec<GroupStatus>) {
-    let components = wanted.components.iter();
-    let all: Vec<_> = components
-        .map(|component| {
-            (
-                component,
-                adoption::stored_group(snapshot, wanted, component, 0),
-            )
-        })
-        .collect();
-    let is_there = |(component, record): &&(&WantedComponent, GroupStatus)| {
-        component.members > 0 || !record.members.is_empty()
-    };
-    let mut next = vec![];
-    let groups = all.iter().filter(is_there).map(|(component, record)| {
-        let engine_cluster = wanted.manifest.top(&record.component);
-        let is_peer = |other: &&GroupStatus| {
-            other.component != record.component
-                && wanted.manifest.top(&other.component) == engine_cluster
-        };
-        let mut changed = record.clone();
-        let volume_bytes = volumes::size_for_new_pods(snapshot, wanted, record);
-        let revision = revision::want(wanted, component, volume_bytes, &mut changed);
-        let revisions = changed.revisions.clone();
-        next.push(changed);
-        Group {
-            snapshot,
-            wanted,
-            component,
-            record: record.clone(),
-            revision,
-            revisions,
-            peers: all
-                .iter()
-                .map(|(_, record)| record)
-                .filter(is_peer)
-                .cloned()
-                .collect(),
-        }
-    });
-    let groups = groups.collect();
-    (groups, next)
 }
 
 /// The group as it is sent to agents. It includes members that this reconcile adds; every other

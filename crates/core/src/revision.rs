@@ -4,6 +4,7 @@
 //! or told; there is no third way.
 
 use backlot_api::database::{GroupStatus, Placement, Revision};
+use backlot_standard::changes::Resource;
 
 use crate::quantity::show_bytes;
 use crate::snapshot::UsableImage;
@@ -46,7 +47,7 @@ pub(crate) fn want(
 }
 
 /// What pods of a component are made from now.
-fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
+pub(crate) fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
     Revision {
         number: 0,
         image: wanted.image.clone(),
@@ -61,9 +62,14 @@ fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
 
 /// Gives a revision to members that have none; answers its number. One that is as good is used again.
 fn enter(new: Revision, group: &mut GroupStatus) -> u32 {
-    let mut revisions = group.revisions.iter();
-    let same = revisions.find(|known| differences(known, &new).is_empty());
-    let same = same.map(|known| known.number);
+    let same = group
+        .revisions
+        .iter()
+        .filter(|known| differences(known, &new).is_empty());
+    // After a restart was cancelled several are alike.
+    let same = same
+        .map(|known| known.number)
+        .min_by_key(|number| *number != group.revision);
     let numbers = group.revisions.iter().map(|known| known.number);
     let number = same.unwrap_or(1 + numbers.max().unwrap_or(0));
     if same.is_none() {
@@ -105,10 +111,17 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         cpu_millis: _,
         volume_bytes: _,
         restart_ordered: _,
-        placement: Placement {
-            node_selector,
-            tolerations,
-        },
+        placement:
+            Placement {
+                node_selector,
+                tolerations,
+                spread,
+                zone_label: _,
+                priority_class_name,
+                scheduler_name,
+                pod_labels,
+                pod_annotations,
+            },
     } = from;
     let mut changes = vec![];
     if from.image != to.image {
@@ -142,13 +155,42 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     if from.restart_ordered != to.restart_ordered {
         changes.push("a restart that was ordered".to_owned());
     }
-    if *node_selector != to.placement.node_selector {
-        changes.push("another node selector".to_owned());
-    }
-    if *tolerations != to.placement.tolerations {
-        changes.push("other tolerations".to_owned());
-    }
+    let to = &to.placement;
+    let placement = [
+        (*node_selector != to.node_selector, "another node selector"),
+        (*tolerations != to.tolerations, "other tolerations"),
+        (*spread != to.spread, "another spread"),
+        (
+            *priority_class_name != to.priority_class_name,
+            "another priority",
+        ),
+        (*scheduler_name != to.scheduler_name, "another scheduler"),
+        (*pod_labels != to.pod_labels, "other labels"),
+        (*pod_annotations != to.pod_annotations, "other annotations"),
+    ];
+    changes.extend(
+        placement
+            .iter()
+            .filter(|(differs, _)| *differs)
+            .map(|(_, what)| (*what).to_owned()),
+    );
     changes
+}
+
+/// Whether a running pod can go from one revision to the other: it only gets more of what its engine takes live. With less,
+/// its init container would go on holding the old request.
+pub(crate) fn is_resize(from: &Revision, to: &Revision, live: &[Resource]) -> bool {
+    let takes =
+        |what, from: u64, to: u64| from == to || (0 < from && from < to && live.contains(&what));
+    let resized = Revision {
+        memory_bytes: to.memory_bytes,
+        cpu_millis: to.cpu_millis,
+        ..from.clone()
+    };
+    takes(Resource::Cpu, from.cpu_millis, to.cpu_millis)
+        && takes(Resource::Memory, from.memory_bytes, to.memory_bytes)
+        && resized != *from
+        && differences(&resized, to).is_empty()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::{Database, Shared, labels};
+use backlot_api::{Database, DatabaseClass, Shared, labels};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::result::{CanDisruptOutput, MembershipOutput};
 use backlot_standard::status::MemberStatus;
@@ -42,6 +42,8 @@ pub struct Snapshot {
     pub now: Timestamp,
     /// The Database.
     pub database: Database,
+    /// Its class.
+    pub class: Option<Shared<DatabaseClass>>,
     /// What is known of the image that its spec names.
     pub image: ImageFacts,
     /// Images by pinned reference, as far as they are known: those that its members run, and the one
@@ -177,6 +179,13 @@ pub enum Question {
         /// Name of the volume.
         volume: String,
     },
+    /// Whether a node that a selector chooses can have a volume.
+    Reach {
+        /// Name of the volume.
+        volume: String,
+        /// Labels, as the API server takes them.
+        selector: String,
+    },
     /// The zone of a node.
     Zone {
         /// Name of the node.
@@ -197,6 +206,8 @@ pub struct Answers {
     pub claims: BTreeMap<String, Observed<()>>,
     /// By volume: `Absent` when it lies on a node that is gone for good.
     pub homes: BTreeMap<String, Observed<()>>,
+    /// By volume: `Absent` when no node that is wanted can have it.
+    pub reaches: BTreeMap<String, Observed<()>>,
     /// By node: its zone, empty where nodes have none.
     pub zones: BTreeMap<String, Observed<String>>,
 }

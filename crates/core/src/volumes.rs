@@ -33,7 +33,7 @@ fn bytes(quantity: Option<&Quantity>) -> Option<u64> {
     quantity::bytes(&quantity?.0.as_str().into())
 }
 
-fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
+pub(crate) fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
     let resources = claim.spec.as_ref()?.resources.as_ref()?;
     bytes(resources.requests.as_ref()?.get("storage"))
 }
@@ -44,14 +44,47 @@ pub(crate) fn capacity(claim: &PersistentVolumeClaim) -> Option<u64> {
     bytes(capacity.get("storage"))
 }
 
+/// What a member's agent says of a volume that fills up: percent in use, and the size of its file system in bytes.
+fn fullness(snapshot: &Snapshot, member: &str, volume: &str) -> Option<(u8, u64)> {
+    let status = snapshot.agents.get(member)?.known()?;
+    let size = status.full_at_bytes.get(volume).copied();
+    Some((*status.nearly_full.get(volume)?, size.unwrap_or(0)))
+}
+
+/// The size that this volume is to have in every member of a group. Claims are the only memory of what has grown by itself.
+pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
+    let least = group.component.storage_bytes;
+    let Some(growth) = group.wanted.growth else {
+        return least;
+    };
+    let needs = |member: &MemberRecord| {
+        let claims = names::claims(&group.wanted.manifest, &member.name);
+        let claim = group.snapshot.objects.claim(claims.get(volume)?)?;
+        let (asked, has) = (requested(claim)?, capacity(claim).unwrap_or(0));
+        // A report of before the last step must not cause another one.
+        let answered = annotation(claim, labels::FULL_AT).and_then(|size| size.parse::<u64>().ok());
+        let is_full = |(percent, size)| percent >= growth.threshold && answered < Some(size);
+        let grows =
+            has >= asked && fullness(group.snapshot, &member.name, volume).is_some_and(is_full);
+        Some(if grows {
+            has.saturating_add(growth.step)
+        } else {
+            asked
+        })
+    };
+    let most = group.record.members.iter().filter_map(needs).max();
+    most.unwrap_or(0).min(growth.max).max(least)
+}
+
 /// Asks for more storage, and says how far the storage driver is with it.
 pub(crate) fn grow(
     group: &Group<'_>,
     member: &MemberRecord,
+    volume: &str,
     claim: &PersistentVolumeClaim,
     plan: &mut Plan,
 ) {
-    let wanted = group.component.storage_bytes;
+    let wanted = size(group, volume);
     let Some(requested) = requested(claim) else {
         return;
     };
@@ -61,10 +94,18 @@ pub(crate) fn grow(
     // What the driver cannot give is asked for no longer than it is wanted.
     let is_too_much = refusal.is_some() && requested > wanted;
     if requested < wanted || (is_too_much && lacks(wanted)) {
-        plan.writes.push(Write::Patch {
-            target: Target::of(Kind::Claim, claim),
-            patch: json!({"spec": {"resources": {"requests": {"storage": wanted.to_string()}}}}),
-        });
+        let mut patch =
+            json!({"spec": {"resources": {"requests": {"storage": wanted.to_string()}}}});
+        if let Some((_, size)) =
+            group
+                .wanted
+                .growth
+                .and(fullness(group.snapshot, &member.name, volume))
+        {
+            patch["metadata"] = json!({"annotations": {labels::FULL_AT: size.to_string()}});
+        }
+        let target = Target::of(Kind::Claim, claim);
+        plan.writes.push(Write::Patch { target, patch });
         let message = format!("{name} is to grow to {}", show_bytes(wanted));
         plan.activities.push(working("VolumeGrowing", message));
     } else if lacks(requested) && !is_too_much {
@@ -169,9 +210,14 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
     });
     let mut volumes: Vec<_> = volumes.collect();
     volumes.sort_by_key(|(percent, ..)| Reverse(*percent));
+    let field = if snapshot.database.spec.storage.auto_grow.is_some() {
+        "autoGrow.max if it is reached"
+    } else {
+        "size"
+    };
     let told = volumes.into_iter().map(|(percent, volume, member)| {
         let message = format!(
-            "volume {volume} of {member} is {percent} % full: raise spec.storage.size, or delete data that nobody needs"
+            "volume {volume} of {member} is {percent} % full: raise spec.storage.{field}, or delete data that nobody needs"
         );
         if percent >= 90 {
             stuck("VolumeNearlyFull", message)

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
-use backlot_api::database::{AccessMode, DeletionPolicy, Placement};
+use backlot_api::database::{AccessMode, ChangePolicy, DeletionPolicy, Placement};
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest};
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -44,6 +44,10 @@ pub struct Wanted {
     pub placement: Placement,
     /// StorageClass.
     pub storage_class: Option<String>,
+    /// How volumes grow by themselves.
+    pub growth: Option<Growth>,
+    /// When edits are carried out.
+    pub policy: ChangePolicy,
     /// Who may mount a volume.
     pub access_mode: AccessMode,
     /// What becomes of volumes.
@@ -73,8 +77,21 @@ pub struct WantedComponent {
     pub cpu_millis: u64,
     /// Size of each volume in bytes.
     pub storage_bytes: u64,
+    /// Whether that is less than the spec said which was accepted last.
+    pub shrinks_volumes: bool,
     /// Settings.
     pub config: BTreeMap<String, String>,
+}
+
+/// How volumes grow by themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Growth {
+    /// Percent in use at which they do.
+    pub threshold: u8,
+    /// By how many bytes.
+    pub step: u64,
+    /// Up to how many.
+    pub max: u64,
 }
 
 impl Wanted {

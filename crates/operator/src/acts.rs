@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation};
-use backlot_core::acts::{self, Request};
+use backlot_core::acts::{self, Facts, Request};
 use backlot_core::snapshot::Snapshot;
 use backlot_core::validate;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, PostParams};
 
 use crate::agents::Agents;
@@ -48,14 +48,14 @@ impl<A: Agents> Acts<A> {
     }
 
     /// Guarded by the Database's version, as every write of its status.
-    async fn order_restart(
+    async fn order(
         &self,
         key: &Key,
         database: &Database,
-        ordered: Time,
+        status: DatabaseStatus,
     ) -> Result<(), Box<kube::Error>> {
         let mut database = database.clone();
-        database.status.get_or_insert_default().restart_ordered = Some(ordered);
+        database.status = Some(status);
         let api: Api<Database> = Api::namespaced(self.operator.client.clone(), &key.namespace);
         api.replace_status(&key.name, &PostParams::default(), &database)
             .await?;
@@ -96,9 +96,23 @@ impl<A: Agents> Controller for Acts<A> {
         let mut snapshot = operator.snapshot(&of, epoch);
         let wanted = snapshot.as_ref().and_then(validate::routed);
         let trouble = self.trouble(key, |_| {});
+        let all = operator.caches.operations.all();
+        let others = all.iter().map(|it| &**it);
+        let others: Vec<_> = others
+            .filter(|it| it.metadata.namespace == operation.metadata.namespace)
+            .collect();
         let decide = |snapshot: Option<&Snapshot>| {
             let database = snapshot.map(|snapshot| (snapshot, wanted.as_ref()));
-            acts::step(database, &operation, trouble.as_deref(), Timestamp::now())
+            let (others, trouble, now) = (&others[..], trouble.as_deref(), Timestamp::now());
+            acts::step(
+                Facts {
+                    database,
+                    others,
+                    trouble,
+                    now,
+                },
+                &operation,
+            )
         };
         let mut step = decide(snapshot.as_ref());
         let rest = if step.questions.is_empty() {
@@ -123,10 +137,12 @@ impl<A: Agents> Controller for Acts<A> {
             api.replace_status(&key.name, &PostParams::default(), &decided)
                 .await?;
         }
-        if let Some((snapshot, ordered)) = snapshot.as_ref().zip(step.restart) {
-            self.order_restart(&of, &snapshot.database, ordered).await?;
+        if let Some((snapshot, order)) = snapshot.as_ref().zip(step.order) {
+            self.order(&of, &snapshot.database, order).await?;
         }
-        if let Some(snapshot) = snapshot.filter(|_| !step.requests.is_empty()) {
+        if let Some(snapshot) =
+            snapshot.filter(|_| !step.requests.is_empty() || operation.spec.maintain.is_some())
+        {
             let why = self.ask(&of, &snapshot, &step.requests).await;
             self.trouble(key, |troubles| match why {
                 Some(why) => drop(troubles.insert(key.clone(), why)),

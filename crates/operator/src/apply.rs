@@ -130,6 +130,7 @@ impl Writer {
                 self.patch(&key, &target, patch).await
             }
             Write::Patch { target, patch } => self.patch(&key, target, patch).await,
+            Write::Resize { target, resources } => self.resize(&key, target, resources).await,
             Write::Delete { target, why } => self.delete(database, target, why).await,
         }
     }
@@ -170,6 +171,32 @@ impl Writer {
         patch["metadata"]["uid"] = json!(target.uid);
         patch["metadata"]["resourceVersion"] = json!(target.resource_version);
         self.merge(key, target.kind, &target.name, &patch).await
+    }
+
+    async fn resize(
+        &self,
+        key: &Key,
+        target: &Target,
+        resources: &Value,
+    ) -> Result<(), ApplyError> {
+        let parameters = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        let patch = json!({
+            "metadata": {"uid": target.uid, "resourceVersion": target.resource_version},
+            "spec": {"containers": [{"name": "engine", "resources": resources}]},
+        });
+        self.api::<Item<DynamicObject>>(&key.namespace, Kind::Pod)
+            .patch_subresource(
+                "resize",
+                &target.name,
+                &parameters,
+                &Patch::Strategic(patch),
+            )
+            .await
+            .map(drop)
+            .map_err(|error| conflict_or("resize", Kind::Pod, &target.name, error))
     }
 
     /// A merge patch replaces lists whole. Server-side apply would keep what others wrote into them.

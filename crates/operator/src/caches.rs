@@ -8,7 +8,7 @@ use backlot_api::{
     Backup, BackupStore, Database, DatabaseClass, DatabaseImage, Operation, VolumeSnapshot, labels,
 };
 use backlot_core::snapshot::{belongs_to, label};
-use backlot_core::{class, names, origin};
+use backlot_core::{class, names, origin, pods};
 use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_same_but_version};
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
@@ -241,6 +241,10 @@ pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool 
 fn slim_pod(pod: &mut Pod) {
     keep_own_annotations(pod);
     pod.metadata.owner_references = None;
+    if pods::revision(pod) == pods::BETWEEN_REVISIONS {
+        // While it is resized its resources are read, too.
+        return;
+    }
     pod.spec = pod.spec.take().map(|spec| PodSpec {
         node_name: spec.node_name,
         ..PodSpec::default()

@@ -148,6 +148,7 @@ pub async fn reconcile(
     let lost = lost.iter().map(|image| ClassVersion {
         version: "in use".to_owned(),
         image: image.clone(),
+        ..ClassVersion::default()
     });
     for version in class::to_inspect(&class).into_iter().chain(lost) {
         match inspect(inspector, &class, &version).await? {

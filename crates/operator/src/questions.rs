@@ -120,8 +120,17 @@ pub(crate) async fn ask<A: Agents>(
             };
             snapshot.answers.homes.insert(volume.clone(), answer);
         }
+        Question::Reach { volume, selector } => {
+            let answer = match is_reached(&operator.client, volume, selector).await {
+                Ok(true) => Observed::Known(()),
+                Ok(false) => Observed::Absent,
+                Err(error) => Observed::Unknown(error.to_string()),
+            };
+            snapshot.answers.reaches.insert(volume.clone(), answer);
+        }
         Question::Zone { node } => {
-            let answer = zone_of(&operator.client, node).await;
+            let label = snapshot.database.spec.placement.zone_label();
+            let answer = zone_of(&operator.client, node, label).await;
             snapshot.answers.zones.insert(node.clone(), answer);
         }
     }
@@ -162,13 +171,13 @@ async fn try_pod(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     Observed::Unknown(format!("Kubernetes refuses its next pod: {why}"))
 }
 
-/// The zone of a node, by the label that all clouds give.
-async fn zone_of(client: &Client, node: &str) -> Observed<String> {
+/// The zone of a node, by this label.
+async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
     let nodes: Api<Node> = Api::all(client.clone());
     let named = ListParams::default().fields(&format!("metadata.name={node}"));
     match nodes.list_metadata(&named).await {
         Ok(found) => found.iter().next().map_or(Observed::Absent, |node| {
-            let zone = node.labels().get("topology.kubernetes.io/zone");
+            let zone = node.labels().get(label);
             Observed::Known(zone.cloned().unwrap_or_default())
         }),
         Err(error) => Observed::Unknown(error.to_string()),
@@ -191,6 +200,24 @@ async fn has_home(client: &Client, volume: &str) -> Result<bool, kube::Error> {
     Ok(false)
 }
 
+/// Whether a node with these labels can have a volume.
+async fn is_reached(client: &Client, volume: &str, labels: &str) -> Result<bool, kube::Error> {
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    let nodes: Api<Node> = Api::all(client.clone());
+    let Some(selectors) = homes::selectors_with(&volumes.get(volume).await?, labels) else {
+        return Ok(true);
+    };
+    for selector in selectors {
+        let found = nodes
+            .list_metadata(&ListParams::default().labels(&selector))
+            .await?;
+        if !found.items.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The output of a verb that only reads; nothing while it is not there yet.
 async fn call<A: Agents, T: DeserializeOwned>(
     operator: &Operator<A>,
@@ -201,6 +228,7 @@ async fn call<A: Agents, T: DeserializeOwned>(
     params: Map<String, Value>,
 ) -> Option<Observed<T>> {
     let asked = Request {
+        id: None,
         member: member.to_owned(),
         verb,
         subject: None,
@@ -233,7 +261,7 @@ pub(crate) async fn request<A: Agents>(
     let held = status.and_then(|status| status.view_generation);
     let now = Timestamp::now().as_nanosecond();
     let request = OperationRequest {
-        id: format!("{}/{member}/{now}", verb.name()),
+        id: (asked.id.clone()).unwrap_or_else(|| format!("{}/{member}/{now}", verb.name())),
         operator_epoch: snapshot.operator.epoch,
         view_generation: held.unwrap_or(0),
         act: Act::Verb(*verb),
@@ -246,6 +274,7 @@ pub(crate) async fn request<A: Agents>(
         Ok(report) if report.state == OperationState::Done && report.result.blockers.is_empty() => {
             Some(Ok(report.result.output))
         }
+        Ok(report) if asked.id.is_some() && report.state == OperationState::Running => None,
         Ok(report) => Some(Err(no_answer(member, *verb, report))),
         Err(CallError::Late) => None,
         Err(error) => {

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use backlot_api::{Database, Shared, labels};
 use backlot_core::class::{self, Recorded};
 use backlot_core::names;
-use backlot_core::snapshot::{
-    Answers, ImageFacts, Objects, Snapshot, UsableImage, belongs_to, label,
-};
+use backlot_core::snapshot::{Answers, Objects, Snapshot, belongs_to, label};
 use backlot_kubeio::cache::{Cache, Key};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -52,28 +50,6 @@ impl Caches {
             claims,
         }
     }
-
-    /// The image that a Database names, and those that its members run.
-    fn images_of(
-        &self,
-        database: &Database,
-        recorded: &Recorded,
-    ) -> (ImageFacts, BTreeMap<String, UsableImage>) {
-        let class = self.class_of(database);
-        let find = |pinned: &str| self.image(pinned);
-        let wanted = class::image_of(database, recorded, class.as_deref(), find);
-        let usable = |pinned: &String| {
-            let image = find(pinned)?;
-            let version = recorded.class_version.as_ref();
-            let version = version.unwrap_or(&image.spec.manifest.version);
-            Some((pinned.clone(), class::usable(&image, pinned, version)))
-        };
-        let mut images: BTreeMap<_, _> = recorded.images.iter().filter_map(usable).collect();
-        if let ImageFacts::Usable(image) = &wanted {
-            images.insert(image.pinned.clone(), (**image).clone());
-        }
-        (wanted, images)
-    }
 }
 
 impl<A: Agents> Operator<A> {
@@ -90,7 +66,9 @@ impl<A: Agents> Operator<A> {
             .iter()
             .map(|pod| (pod.name_any(), self.agents.observe(key, &pod.name_any())));
         let recorded = Recorded::of(&database, objects.secret.as_deref());
-        let (image, images) = self.caches.images_of(&database, &recorded);
+        let class = self.caches.class_of(&database);
+        let find = |pinned: &str| self.caches.image(pinned);
+        let (image, images) = class::images_of(&database, &recorded, class.as_deref(), find);
         if epoch > 0 {
             // Only the leader has images looked at.
             let lost = recorded.images.into_iter();
@@ -99,6 +77,7 @@ impl<A: Agents> Operator<A> {
         Some(Snapshot {
             now: Timestamp::now(),
             agents: reports.collect::<BTreeMap<_, _>>(),
+            class: class.map(Shared::from),
             image,
             images,
             database,

@@ -114,7 +114,12 @@ mod tests {
 
     #[test]
     fn only_the_last_number_is_a_patch_level() {
-        for (version, of) in [("15.18", "15"), ("4.1.1", "4.1"), ("15", "15"), ("1.2-rc", "1.2-rc")] {
+        for (version, of) in [
+            ("15.18", "15"),
+            ("4.1.1", "4.1"),
+            ("15", "15"),
+            ("1.2-rc", "1.2-rc"),
+        ] {
             assert_eq!(line(version), of);
         }
         assert!(numbers("3.9.6") < numbers("3.10.0"));

@@ -186,6 +186,9 @@ pub struct ConfigStatus {
     /// elect: what their leader promises of every write, told by the leader only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
+    /// Memory that the engine was told of after its container got more; absent while it has what it began with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
     /// Why the last `render` or `reconfigure` failed, or why the wanted settings are not in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

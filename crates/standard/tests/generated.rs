@@ -34,9 +34,7 @@ const RESERVED: &[Verb] = &[
     Verb::Account,
     Verb::RotateSecret,
     Verb::Recover,
-    Verb::Maintain,
     Verb::UpgradePlan,
-    Verb::UpgradeStep,
 ];
 
 fn standard_dir() -> PathBuf {

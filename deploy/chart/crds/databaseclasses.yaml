@@ -46,10 +46,18 @@ spec:
                   type: string
                 type: array
               versions:
-                description: Images of this type, newest last. A Database without spec.version takes the last one.
+                description: Images of this type, newest last. A Database without spec.version takes the default.
                 items:
                   description: One image of a type.
                   properties:
+                    default:
+                      description: |-
+                        Whether new Databases take it; those on an earlier one are not UpToDate. Without any, the last that is not
+                        deprecated is the default.
+                      type: boolean
+                    deprecated:
+                      description: Whether Databases should leave it. They go on running.
+                      type: boolean
                     image:
                       description: The image. A tag is resolved once and pinned by digest.
                       maxLength: 512

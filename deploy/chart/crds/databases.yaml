@@ -133,6 +133,41 @@ spec:
                 required:
                 - store
                 type: object
+              changes:
+                description: 'When edits are carried out: approval, and a maintenance window.'
+                properties:
+                  approval:
+                    description: Whether plans wait for a person.
+                    enum:
+                    - Automatic
+                    - Manual
+                    nullable: true
+                    type: string
+                  backupMaxAge:
+                    description: A point of no return waits for a backup that is not older than this, e.g. "1h".
+                    maxLength: 32
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  window:
+                    description: When members may be restarted or moved for an edit; always when absent. Healing does not wait for it.
+                    nullable: true
+                    properties:
+                      duration:
+                        description: How long it stays open, e.g. "4h".
+                        maxLength: 32
+                        minLength: 1
+                        type: string
+                      schedule:
+                        description: 'When it opens, as for cron, in UTC: "0 2 * * SUN".'
+                        maxLength: 128
+                        minLength: 1
+                        type: string
+                    required:
+                    - duration
+                    - schedule
+                    type: object
+                type: object
               class:
                 description: Name of the DatabaseClass. Immutable. List them with kubectl get databaseclasses.
                 maxLength: 63
@@ -251,9 +286,42 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a node must have.
+                    description: Labels that a node must have. A member whose volume no such node reaches is moved.
                     maxProperties: 32
                     type: object
+                  podAnnotations:
+                    additionalProperties:
+                      maxLength: 1024
+                      type: string
+                    description: More annotations of the pods.
+                    maxProperties: 16
+                    type: object
+                  podLabels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: More labels of the pods.
+                    maxProperties: 32
+                    type: object
+                  priorityClassName:
+                    description: Name of the pods' PriorityClass.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  schedulerName:
+                    description: Scheduler of the pods, such as that of a storage system.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  spread:
+                    description: Spreading that is required.
+                    enum:
+                    - Nodes
+                    - Zones
+                    nullable: true
+                    type: string
                   tolerations:
                     description: Taints that members tolerate.
                     items:
@@ -282,7 +350,18 @@ spec:
                       type: object
                     maxItems: 32
                     type: array
+                  zoneLabel:
+                    description: |-
+                      Label of nodes that tells their zone or rack, for spreading and for the engine; topology.kubernetes.io/zone when
+                      absent. Immutable.
+                    maxLength: 317
+                    minLength: 1
+                    nullable: true
+                    type: string
                 type: object
+                x-kubernetes-validations:
+                - message: 'spec.placement.zoneLabel is immutable: engines keep their zones'
+                  rule: has(self.zoneLabel) == has(oldSelf.zoneLabel) && (!has(self.zoneLabel) || self.zoneLabel == oldSelf.zoneLabel)
               resources:
                 default: {}
                 description: CPU and memory of each member.
@@ -377,8 +456,43 @@ spec:
                     - ReadWriteOnce
                     - ReadWriteOncePod
                     type: string
+                  autoGrow:
+                    description: Volumes grow by themselves; size is the least that they have.
+                    nullable: true
+                    properties:
+                      max:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: Up to which size.
+                        maxLength: 64
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      step:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: By how much, e.g. "10Gi".
+                        maxLength: 64
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      threshold:
+                        description: 'Percent of a volume in use at which it grows: 80, 90 or 95; 80 when absent.'
+                        enum:
+                        - 80
+                        - 90
+                        - 95
+                        format: uint8
+                        maximum: 255.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                    required:
+                    - max
+                    - step
+                    type: object
                   className:
-                    description: Name of the StorageClass; the cluster's default when absent.
+                    description: Name of the StorageClass; the cluster's default when absent. For another one members are moved.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -386,19 +500,17 @@ spec:
                     anyOf:
                     - {}
                     - {}
-                    description: Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow, they never shrink.
+                    description: Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow; for smaller ones members are moved, after an approval.
                     maxLength: 64
                     nullable: true
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                 type: object
                 x-kubernetes-validations:
-                - message: spec.storage.className is immutable
-                  rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)
                 - message: spec.storage.accessMode is immutable
                   rule: self.accessMode == oldSelf.accessMode
               version:
-                description: Version of the class; the newest when absent.
+                description: Version of the class; its default when absent. Another one is an upgrade.
                 maxLength: 63
                 minLength: 1
                 nullable: true
@@ -671,7 +783,7 @@ spec:
                 type: string
               conditions:
                 default: []
-                description: Ready, Available, Progressing, Degraded; with backups Protected; after a restore Restored.
+                description: Ready, Available, Progressing, Degraded, UpToDate; with backups Protected; after a restore Restored.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -730,6 +842,9 @@ spec:
                             - Rebalance
                             - Restart
                             - Update
+                            - Resize
+                            - Move
+                            - Rebuild
                             type: string
                           member:
                             description: The member that comes, goes, restarts or takes up a revision.
@@ -895,9 +1010,42 @@ spec:
                                 additionalProperties:
                                   maxLength: 63
                                   type: string
-                                description: Labels that a node must have.
+                                description: Labels that a node must have. A member whose volume no such node reaches is moved.
                                 maxProperties: 32
                                 type: object
+                              podAnnotations:
+                                additionalProperties:
+                                  maxLength: 1024
+                                  type: string
+                                description: More annotations of the pods.
+                                maxProperties: 16
+                                type: object
+                              podLabels:
+                                additionalProperties:
+                                  maxLength: 63
+                                  type: string
+                                description: More labels of the pods.
+                                maxProperties: 32
+                                type: object
+                              priorityClassName:
+                                description: Name of the pods' PriorityClass.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              schedulerName:
+                                description: Scheduler of the pods, such as that of a storage system.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              spread:
+                                description: Spreading that is required.
+                                enum:
+                                - Nodes
+                                - Zones
+                                nullable: true
+                                type: string
                               tolerations:
                                 description: Taints that members tolerate.
                                 items:
@@ -926,6 +1074,14 @@ spec:
                                   type: object
                                 maxItems: 32
                                 type: array
+                              zoneLabel:
+                                description: |-
+                                  Label of nodes that tells their zone or rack, for spreading and for the engine; topology.kubernetes.io/zone when
+                                  absent. Immutable.
+                                maxLength: 317
+                                minLength: 1
+                                nullable: true
+                                type: string
                             type: object
                           restartOrdered:
                             description: The last order to restart that the pod has followed.
@@ -951,12 +1107,64 @@ spec:
                       format: uint32
                       minimum: 0.0
                       type: integer
+                    shrinksVolumes:
+                      description: Whether members are moved whose volumes are larger than the spec says, because its size was lowered.
+                      type: boolean
+                    upgrade:
+                      description: An upgrade to another release line that has not ended; kept by the group that founded.
+                      nullable: true
+                      properties:
+                        asked:
+                          description: The member that is asked for the last step.
+                          nullable: true
+                          type: string
+                        from:
+                          description: Engine version before it.
+                          type: string
+                        passed:
+                          description: Whether that has come.
+                          type: boolean
+                        pointOfNoReturn:
+                          description: From when members cannot go back.
+                          enum:
+                          - none
+                          - firstMember
+                          - lastMember
+                          - upgradeStep
+                          type: string
+                        to:
+                          description: Engine version after it.
+                          type: string
+                      required:
+                      - from
+                      - pointOfNoReturn
+                      - to
+                      type: object
                   type: object
                 type: array
               image:
                 description: Image that members run, pinned by digest.
                 nullable: true
                 type: string
+              lastLeader:
+                description: Who led last, and since when.
+                nullable: true
+                properties:
+                  after:
+                    description: Who led before it; absent for the first.
+                    nullable: true
+                    type: string
+                  member:
+                    description: The member.
+                    type: string
+                  since:
+                    description: When it was first seen to lead.
+                    format: date-time
+                    type: string
+                required:
+                - member
+                - since
+                type: object
               leader:
                 description: Member that takes writes, when there is just one.
                 nullable: true
@@ -972,10 +1180,46 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              plan:
+                description: The plan that waits for an approval or a backup.
+                nullable: true
+                properties:
+                  changes:
+                    description: What it changes.
+                    items:
+                      type: string
+                    type: array
+                  hash:
+                    description: What the annotation backlot.dev/approved must say.
+                    type: string
+                  pointOfNoReturn:
+                    description: When it cannot be taken back any more, and why.
+                    nullable: true
+                    type: string
+                required:
+                - changes
+                - hash
+                type: object
               readyMembers:
                 description: Ready of wanted members, e.g. `3/3`.
                 nullable: true
                 type: string
+              requests:
+                description: The last Operations that must not be taken up twice, the oldest first.
+                items:
+                  description: An Operation that was taken up.
+                  properties:
+                    requestId:
+                      description: Its `spec.requestId`.
+                      nullable: true
+                      type: string
+                    uid:
+                      description: Its UID.
+                      type: string
+                  required:
+                  - uid
+                  type: object
+                type: array
               restartOrdered:
                 description: When the last Operation was made that restarts all members.
                 format: date-time

@@ -35,11 +35,44 @@ spec:
           spec:
             description: An act that is done once.
             properties:
+              cancel:
+                description: Nothing more is begun for it; what a member is at goes on to its end.
+                type: boolean
               database:
                 description: Name of the Database, in the same namespace.
                 maxLength: 32
                 minLength: 1
                 type: string
+              maintain:
+                description: A task that the type offers; kubectl backlot explain CLASS lists them.
+                nullable: true
+                properties:
+                  task:
+                    description: Name of the task.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                required:
+                - task
+                type: object
+              notAfter:
+                description: It is cancelled when it is not done by then, e.g. 2026-01-31T04:00:00Z.
+                format: date-time
+                maxLength: 40
+                nullable: true
+                type: string
+              rebuild:
+                description: A new member with new volumes takes the place of one, and gets its data from the others.
+                nullable: true
+                properties:
+                  member:
+                    description: The member, e.g. `orders-1`.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                required:
+                - member
+                type: object
               recoverQuorum:
                 description: Members that are left go on after a majority is lost for good.
                 nullable: true
@@ -55,6 +88,12 @@ spec:
                 required:
                 - acceptDataLoss
                 type: object
+              requestId:
+                description: 'The Database remembers its last 64: an Operation that is made again with the same one does nothing.'
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                type: string
               restart:
                 description: Every member gets a new pod, one at a time and only while the others are well.
                 nullable: true
@@ -142,10 +181,12 @@ spec:
             - database
             type: object
             x-kubernetes-validations:
-            - message: 'spec: name one act, restart, switchover, recoverQuorum or restore'
-              rule: '[has(self.restart), has(self.switchover), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)'
-            - message: 'spec is immutable: an Operation is done once. Create another one'
-              rule: self == oldSelf
+            - message: 'spec: name one act, restart, switchover, rebuild, maintain, recoverQuorum or restore'
+              rule: '[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)'
+            - message: 'spec.restore takes no requestId, notAfter or cancel: its consent `replaces` holds once'
+              rule: '!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))'
+            - message: 'spec is immutable, but for cancel: an Operation is done once. Create another one'
+              rule: self.database == oldSelf.database && self.?restart == oldSelf.?restart && self.?switchover == oldSelf.?switchover && self.?rebuild == oldSelf.?rebuild && self.?maintain == oldSelf.?maintain && self.?recoverQuorum == oldSelf.?recoverQuorum && self.?restore == oldSelf.?restore && self.?requestId == oldSelf.?requestId && self.?notAfter == oldSelf.?notAfter
           status:
             description: How far an act is.
             nullable: true
@@ -187,6 +228,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              done:
+                description: Members that have done the task.
+                items:
+                  type: string
+                type: array
               epoch:
                 description: 'Number of the election by which `from` led: one is asked for, not several.'
                 format: uint64
@@ -197,8 +243,13 @@ spec:
                 description: Who led when it began; recorded before anybody is asked.
                 nullable: true
                 type: string
+              queuedUntil:
+                description: When its turn came, if it had to wait for another Operation.
+                format: date-time
+                nullable: true
+                type: string
               to:
-                description: Who is to lead.
+                description: Who is to lead, or is at the task.
                 nullable: true
                 type: string
             type: object

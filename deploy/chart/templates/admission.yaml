@@ -25,6 +25,7 @@ spec:
           - persistentvolumes
           - poddisruptionbudgets
           - pods
+          - pods/resize
           - secrets
           - services
           - volumesnapshots

@@ -79,7 +79,7 @@ public class Backlot {
         answer.put("error", "is under way");
       }
       // What was read is old later.
-      boolean isWork = line.matches("\\[\"(repair|decommission|removeNode)\".*");
+      boolean isWork = line.matches("\\[\"(repair|task|decommission|removeNode)\".*");
       if (call.isDone() || !isWork) CALLS.remove(line, call);
       Channels.newOutputStream(caller).write(JSON.writeValueAsBytes(answer));
     }
@@ -147,6 +147,19 @@ public class Backlot {
       status = StorageService.instance.getParentRepairStatus(number);
       if (status == null || status.get(0).equals("COMPLETED")) return;
       if (status.get(0).equals("FAILED")) throw new IllegalStateException("" + status);
+    }
+  }
+
+  /** One of the manifest's `maintenance`, in all keyspaces. The purpose is as for `repair`. */
+  public void task(String name, String purpose) throws Exception {
+    var service = StorageService.instance;
+    boolean isOfFiles = name.equals("upgradesstables");
+    for (String it : isOfFiles ? service.getKeyspaces() : service.getNonLocalStrategyKeyspaces()) {
+      int status = 0;
+      if (isOfFiles) status = service.upgradeSSTables(it, true, 1);
+      else if (name.equals("cleanup")) status = service.forceKeyspaceCleanup(1, it);
+      else repair(it, true, purpose);
+      if (status != 0) throw new IllegalStateException("it was given up in keyspace " + it);
     }
   }
 

@@ -1,4 +1,4 @@
-standard: "0.4"
+standard: "0.5"
 engine: cassandra
 version: 5.0.9
 components:
@@ -36,6 +36,12 @@ backup:
     - {name: slices, scope: member, consistency: sample, containsSecrets: false}
     - {name: rows, consistency: sample, containsSecrets: false}
   restorePhase: running
+resize: [cpu]
+maintenance:
+  - {name: repair,
+     description: "Compares all copies of each member's primary ranges and mends them; reads all"}
+  - {name: cleanup, description: "Drops data that other members have taken over; rewrites files"}
+  - {name: upgradesstables, description: "Rewrites files that are of an older format"}
 verbs: {found: {engine: running, long: true}, restore: {engine: running}}
 config:
   heap: {type: bytes, minimum: 134217728, default: "half of the memory less 432Mi, at most 16Gi",

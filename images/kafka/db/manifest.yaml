@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.5"
 engine: kafka
 version: 4.1.2
 # Without members of `controller`, those of `data` are both. The leader is the active controller.
@@ -26,6 +26,7 @@ binding:
   username: app
   passwordSecret: app
   uri: "kafka://{username}:{password}@{hosts}"
+  shell: [/db/lib/shell]
   extra:
     bootstrap.servers: "{hosts}"
     security.protocol: SASL_PLAINTEXT
@@ -40,6 +41,13 @@ stop: {sequence: [{signal: SIGTERM, seconds: 45}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
 backup: {methods: [{name: batches, consistency: perShard, containsSecrets: false}]}
+upgrade:
+  ranges:
+    - {from: "4.0", pointOfNoReturn: upgradeStep,
+       why: "metadata.version is raised, and Kafka 4.0 cannot read the cluster's metadata any more"}
+  order: [controller, data]
+  forbids: [membership] # a new volume is formatted for the new version
+resize: [cpu]
 verbs: {found: {engine: running, timeoutSeconds: 60, long: true}}
 config:
   heap: {type: bytes, minimum: 100663296, default: half of the memory less 48Mi,

@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.4"
+standard: "0.5"
 engine: postgresql
 version: "15"
 components:
@@ -18,6 +18,7 @@ binding:
   username: app
   passwordSecret: app
   database: app
+  shell: [/db/lib/shell]
   # The Service first: it leads to the leader, while names of lost members cost a time-out each.
   uri: "postgresql://{username}:{password}@{host}:{port},{hosts}/{database}\
     ?target_session_attrs=read-write&connect_timeout=2"
@@ -42,7 +43,12 @@ backup:
   volumeSnapshots: true
   spool: /data/spool
   masks: SQL
+resize: [cpu]
+maintenance:
+  - {name: vacuum, runsOn: leader,
+     description: "VACUUM and ANALYZE of all databases; reads much, and changes of tables wait"}
 verbs:
+  maintain: {timeoutSeconds: 86400} # VACUUM would begin anew
   can-disrupt: {runsOn: leader}
   acks: {timeoutSeconds: 120} # the first rule waits for a checkpoint
   clone: {timeoutSeconds: 86400} # pg_basebackup cannot be resumed

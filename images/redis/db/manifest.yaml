@@ -1,5 +1,5 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.3"
+standard: "0.5"
 engine: redis
 version: 7.0.15
 components:
@@ -17,11 +17,13 @@ binding:
   passwordSecret: app
   uri: redis://{username}:{password}@{host}:{port}/0
   extra: {hosts: "{hosts}"}
+  shell: [/db/lib/shell]
 startup: {maxSeconds: 3600} # a minute or more for each 10 GB
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}
 backup: {methods: [{name: rdb, consistency: exact}]}
+resize: [cpu, memory]
 # A fence waits for an engine that loads.
 verbs: {can-disrupt: {runsOn: leader}, fence: {timeoutSeconds: 5}, found: {engine: running}}
 config:

@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.5"
 engine: zookeeper
 version: 3.8.6
 # Every voter that follows the elected leader serves reads and writes.
@@ -23,6 +23,7 @@ binding:
   username: app
   passwordSecret: app
   uri: "zookeeper://{username}:{password}@{hosts}"
+  shell: [/db/lib/shell]
   extra:
     connectString: "{hosts}"
     jaas.conf: >-
@@ -34,6 +35,9 @@ stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
 security: {uid: 10001}
 # Secrets: ACLs hold the hashes of applications' `digest` identities.
 backup: {methods: [{name: files, consistency: exact, containsSecrets: true}]}
+# For a build of 3.9, which speaks the protocol of 3.8 and writes the same files.
+upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
+resize: [cpu]
 config:
   heap: {type: bytes, minimum: 50331648, default: three quarters of the memory less 64Mi,
     description: "Java's heap, which holds all data. At most the memory less 96Mi."}

@@ -12,7 +12,9 @@ use super::store::Store;
 pub fn of(store: &Store, source: &Source, version: &str) -> Result<Source> {
     let manifest = fs::read_to_string(source.folder.join("db/manifest.yaml"))?;
     let own = manifest.lines().find_map(|it| it.strip_prefix("version: "));
-    let own = own.context("the manifest has no version")?.trim_matches('"');
+    let own = own
+        .context("the manifest has no version")?
+        .trim_matches('"');
     let mut variant = source.clone();
     variant.name = format!("{}-{version}", source.name);
     let name = format!("variants/{}", variant.name);
@@ -21,11 +23,19 @@ pub fn of(store: &Store, source: &Source, version: &str) -> Result<Source> {
     let mut overlay = source.clone();
     overlay.folder = source.folder.join("test/versions").join(version);
     for file in source.files()? {
-        copy(&source.folder.join(&file), &variant.folder.join(&file), |text| text.replace(own, version))?;
+        copy(
+            &source.folder.join(&file),
+            &variant.folder.join(&file),
+            |text| text.replace(own, version),
+        )?;
     }
     if overlay.folder.is_dir() {
         for file in overlay.files()? {
-            copy(&overlay.folder.join(&file), &variant.folder.join(&file), |text| text)?;
+            copy(
+                &overlay.folder.join(&file),
+                &variant.folder.join(&file),
+                |text| text,
+            )?;
         }
     }
     // So that it is another image also with the same version.

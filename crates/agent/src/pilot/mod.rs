@@ -283,12 +283,17 @@ async fn pilot(settings: Settings) -> Result<(), PilotError> {
         what: format!("cannot listen on {}", pilot.settings.listen),
         error,
     })?;
-    let probes = probe::listen(&pilot.settings.paths).map_err(|error| PilotError::Start {
-        what: "cannot listen for probes".to_owned(),
-        error,
-    })?;
+    let probes =
+        probe::listen(&pilot.settings.paths.probe()).map_err(|error| PilotError::Start {
+            what: "cannot listen for probes".to_owned(),
+            error,
+        })?;
     let heart = keeper_link::spawn(&pilot, incoming);
     tokio::task::spawn_local(probe::answer(probes));
+    // A member does without it.
+    if let Ok(people) = probe::listen(&pilot.settings.paths.status()) {
+        tokio::task::spawn_local(api::local::answer(people, pilot.clone()));
+    }
     tokio::task::spawn_local(server::serve(listener, pilot.clone()));
     start_tasks(&pilot, incoming_letters);
     // Ends with the keeper: without one nobody could start or stop the engine.
@@ -305,6 +310,7 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     tokio::task::spawn_local(driver::run(pilot.clone()));
     tokio::task::spawn_local(polls::run(pilot.clone()));
     tokio::task::spawn_local(usage::measure(pilot.clone()));
+    tokio::task::spawn_local(usage::watch_memory(pilot.clone()));
     tokio::task::spawn_local(spool::keep(pilot.clone()));
     tokio::task::spawn_local(reactions::lead(pilot.clone()));
     tokio::task::spawn_local(reactions::configure(pilot.clone()));
@@ -362,6 +368,7 @@ fn load_state(
         told_at: None,
         ordered_at: None,
         register: None,
+        raised_memory: 0,
         usage: BTreeMap::new(),
         log: None,
         leads: false,

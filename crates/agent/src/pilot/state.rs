@@ -65,6 +65,8 @@ pub struct State {
     pub register: Option<Register>,
     /// How full the volumes are, by name.
     pub usage: BTreeMap<String, Usage>,
+    /// Memory that the container was given since it began, as far as the view wants it; 0 = none.
+    pub raised_memory: u64,
     /// The spool, while there is one.
     pub log: Option<LogStatus>,
     /// Whether others still take this member for their leader.
@@ -210,6 +212,8 @@ pub struct Session {
     pub told: BTreeMap<String, String>,
     /// A `reconfigure` has begun and did not succeed: what the engine was told is not certain.
     pub reconfiguring: bool,
+    /// Raised memory that `reconfigure` has applied; 0 = none.
+    pub raised_memory: u64,
     /// Durability in force.
     pub durability: Option<DurabilityLevel>,
     /// Generation of the view whose settings are in force.
@@ -237,6 +241,8 @@ pub struct Usage {
     pub used: u64,
     /// Used, or free for the engine.
     pub size: u64,
+    /// All that it has, which changes only when it grows.
+    pub whole: u64,
     /// The highest of 80, 90 and 95 of 100 that it has reached.
     pub step: Option<u8>,
 }

@@ -118,6 +118,8 @@ impl Pilot {
                 } else {
                     state.session.durability.filter(|_| running)
                 },
+                memory_bytes: Some(state.session.raised_memory)
+                    .filter(|bytes| running && *bytes > 0),
                 error: state.config_error.clone().or_else(|| {
                     refused.as_ref().map(|refused| {
                         let keys = refused.keys.join(", ");
@@ -132,6 +134,9 @@ impl Pilot {
             },
             nearly_full: (state.usage.iter())
                 .filter_map(|(volume, usage)| Some((volume.clone(), usage.step?)))
+                .collect(),
+            full_at_bytes: (state.usage.iter())
+                .filter_map(|(volume, usage)| usage.step.map(|_| (volume.clone(), usage.whole)))
                 .collect(),
             restored: state.history.restored,
             log: state.log,

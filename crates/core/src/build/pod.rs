@@ -2,9 +2,10 @@
 //! state, its record and the agent's image; the template is never compared with a live pod, so that
 //! a new operator restarts nothing.
 
-use backlot_api::database::{MemberRecord, Revision};
+use backlot_api::database::{MemberRecord, Revision, Spread};
 use backlot_api::labels::{
-    AGENT, CLUSTER_UID, INSPECTS, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, REVISION, VERSION,
+    AGENT, CLUSTER_UID, COMPONENT, INSPECTS, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL,
+    REVISION, VERSION,
 };
 use backlot_standard::layout::{self, env};
 use backlot_standard::verb::Verb;
@@ -38,6 +39,8 @@ pub struct MemberPod<'a> {
     pub operator: &'a OperatorFacts,
     /// Whether the member's volume was made from a snapshot.
     pub is_from_snapshot: bool,
+    /// Ordinal of the member whose place it takes.
+    pub succeeds: Option<u32>,
 }
 
 /// The pod of a member.
@@ -50,7 +53,7 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         image,
         memory_bytes,
         cpu_millis,
-        placement,
+        placement: _,
         version: _,
         volume_bytes: _,
         restart_ordered: _,
@@ -60,7 +63,6 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         pull_secrets: of.image.pull_secrets.clone(),
         manifest: of.image.manifest.clone(),
         verbs: of.image.verbs.clone(),
-        placement: placement.clone(),
         ..of.wanted.clone()
     };
     let declared = wanted.manifest.component(&of.component.declared.name);
@@ -75,8 +77,8 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
     labels[INSTANCE] = json!(wanted.name);
     labels[VERSION] = json!(wanted.manifest.version);
     labels[REVISION] = json!(number.to_string());
-    let resources = resources(component);
-    let body = json!({
+    let resources = resources(of.revision);
+    let mut body = json!({
         "metadata": {
             "namespace": wanted.namespace,
             "labels": labels,
@@ -92,20 +94,12 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
             "terminationGracePeriodSeconds": grace_seconds(wanted),
             "securityContext": pod_security(wanted.manifest.security.uid.unwrap_or(DEFAULT_UID)),
             "imagePullSecrets": wanted.pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-            "nodeSelector": wanted.placement.node_selector,
-            "tolerations": wanted.placement.tolerations,
-            "affinity": spread(wanted),
-            "topologySpreadConstraints": [{
-                "maxSkew": 1,
-                "topologyKey": "topology.kubernetes.io/zone",
-                "whenUnsatisfiable": "ScheduleAnyway",
-                "labelSelector": {"matchLabels": {CLUSTER_UID: wanted.cluster_uid}},
-            }],
             "initContainers": [install(&of.operator.agent_image, &resources)],
             "containers": [engine(wanted, component, of, &resources)],
             "volumes": volumes(wanted, component, name),
         },
     });
+    place(&mut body, of);
     Object::new(Kind::Pod, name, body)
 }
 
@@ -119,10 +113,11 @@ fn grace_seconds(wanted: &Wanted) -> u32 {
     pre_stop + wanted.manifest.stop.total_seconds() + STOP_MARGIN_SECONDS
 }
 
-fn resources(component: &WantedComponent) -> Value {
-    let mut limits = json!({"memory": component.memory_bytes.to_string()});
-    if component.cpu_millis > 0 {
-        limits["cpu"] = json!(format!("{}m", component.cpu_millis));
+/// Requests and limits of a member's containers.
+pub(crate) fn resources(revision: &Revision) -> Value {
+    let mut limits = json!({"memory": revision.memory_bytes.to_string()});
+    if revision.cpu_millis > 0 {
+        limits["cpu"] = json!(format!("{}m", revision.cpu_millis));
     }
     json!({"limits": limits, "requests": limits})
 }
@@ -142,14 +137,52 @@ pub(crate) fn container_security() -> Value {
     json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}})
 }
 
-fn spread(wanted: &Wanted) -> Value {
-    json!({"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{
-        "weight": 100,
-        "podAffinityTerm": {
-            "topologyKey": "kubernetes.io/hostname",
-            "labelSelector": {"matchLabels": {CLUSTER_UID: wanted.cluster_uid}},
-        },
-    }]}})
+/// Adds what `spec.placement` says. Labels and annotations of our own stay.
+fn place(pod: &mut Value, of: &MemberPod<'_>) {
+    let (placement, cluster) = (&of.revision.placement, &of.wanted.cluster_uid);
+    for (kind, more) in [
+        ("labels", &placement.pod_labels),
+        ("annotations", &placement.pod_annotations),
+    ] {
+        for (key, value) in more {
+            let place = &mut pod["metadata"][kind][key];
+            if place.is_null() {
+                *place = json!(value);
+            }
+        }
+    }
+    let alike =
+        json!({"matchLabels": {CLUSTER_UID: cluster, COMPONENT: of.component.declared.name}});
+    let apart = |selector: &Value| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": selector});
+    let preferred = json!([{"weight": 100, "podAffinityTerm": apart(&json!({"matchLabels": {CLUSTER_UID: cluster}}))}]);
+    let mut avoids = json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred});
+    if placement.spread.is_some() {
+        avoids["requiredDuringSchedulingIgnoredDuringExecution"] = json!([apart(&alike)]);
+    }
+    let mut counted = alike;
+    if let Some(ordinal) = of.succeeds {
+        // So that zones are even when that one has left.
+        counted["matchExpressions"] =
+            json!([{"key": ORDINAL, "operator": "NotIn", "values": [ordinal.to_string()]}]);
+    }
+    let spec = &mut pod["spec"];
+    spec["nodeSelector"] = json!(placement.node_selector);
+    spec["tolerations"] = json!(placement.tolerations);
+    spec["affinity"] = json!({"podAntiAffinity": avoids});
+    spec["topologySpreadConstraints"] = json!([{
+        "maxSkew": 1,
+        "topologyKey": placement.zone_label(),
+        "whenUnsatisfiable": if placement.spread == Some(Spread::Zones) { "DoNotSchedule" } else { "ScheduleAnyway" },
+        "labelSelector": counted,
+    }]);
+    for (field, name) in [
+        ("priorityClassName", &placement.priority_class_name),
+        ("schedulerName", &placement.scheduler_name),
+    ] {
+        if let Some(name) = name {
+            spec[field] = json!(name);
+        }
+    }
 }
 
 fn install(agent_image: &str, resources: &Value) -> Value {

@@ -9,12 +9,17 @@ mod founding;
 mod joining;
 mod leading;
 mod membership;
+mod misplacement;
+mod moving;
 mod rebalancing;
 mod removal;
 mod repairing;
 mod replacing;
+mod resizing;
 mod restarting;
 mod sizing;
+mod turns;
+mod upgrading;
 mod zones;
 
 use backlot_api::database::GroupStatus;
@@ -23,8 +28,13 @@ use backlot_standard::operation::OperationReport;
 use crate::cluster::Group;
 use crate::plan::Plan;
 
+pub(crate) use misplacement::{Misplacement, misplacement};
+pub(crate) use moving::why_nobody_moves;
+pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
-pub(crate) use sizing::resize;
+pub(crate) use sizing::{grow, resize};
+pub(crate) use turns::{component_rank, differences_of, in_turn, is_resizable};
+pub(crate) use upgrading::{note_upgrade, point_of_no_return};
 
 /// Whether a kind of change leaves room for the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +55,13 @@ const MEMBERSHIP: &[Stage] = &[
     removal::remove,
     joining::join,
     rebalancing::rebalance,
+    moving::advance,
 ];
 /// What disrupts members that stay: only while no membership changes, because a change may be what
 /// makes the others healthy.
-const DISRUPTIONS: &[Stage] = &[restarting::restart];
+const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
+/// What needs all members of all groups as they are wanted.
+const LAST: &[Stage] = &[upgrading::finish];
 
 /// Moves every group on. At most one group of an engine's cluster changes its membership at a time;
 /// a change that has begun goes on first.
@@ -60,8 +73,9 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
         leading::note_election(group, next, plan);
         repairing::repair(group, next, plan);
         replacing::replace(group, next, plan);
+        moving::review(group, next, plan);
     }
-    for stages in [MEMBERSHIP, DISRUPTIONS] {
+    for stages in [MEMBERSHIP, DISRUPTIONS, LAST] {
         for (group, next) in &mut order {
             let is_busy = busy.contains(&group.engine_cluster());
             if !is_busy
@@ -72,11 +86,12 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
                 busy.push(group.engine_cluster());
             }
         }
+        order.sort_by_key(|(group, _)| (!group.is_changing(), component_rank(group)));
     }
 }
 
 /// Why an operation that was reported is not done, in words.
-fn why_not_done(report: &OperationReport) -> String {
+pub(crate) fn why_not_done(report: &OperationReport) -> String {
     let result = &report.result;
     let blockers: Vec<_> = result
         .blockers
@@ -96,7 +111,7 @@ fn why_not_done(report: &OperationReport) -> String {
 }
 
 /// How far an operation is, in words; empty when it does not say.
-fn how_far(report: Option<&OperationReport>) -> String {
+pub(crate) fn how_far(report: Option<&OperationReport>) -> String {
     let progress = report.and_then(|report| report.result.progress.as_ref());
     progress.map_or_else(String::new, |progress| {
         let note = if progress.note.is_empty() {

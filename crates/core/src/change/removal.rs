@@ -19,6 +19,7 @@ use super::founding;
 use super::joining::is_at_work;
 use super::leading::may_vote;
 use super::membership::{self, Unread};
+use super::misplacement::{Misplacement, misplacement};
 use super::{Progress, how_far, why_not_done};
 use crate::adoption::has_older_volume;
 use crate::cluster::{Group, stays};
@@ -30,8 +31,31 @@ use crate::snapshot::Question;
 /// How often a leave that the engine undoes is begun anew before a person must look.
 const ROUNDS: u32 = 20;
 
-/// Marks members that are to go, as many at a time as the type allows: those whose volume is lost,
-/// then those that never joined, then the highest ordinals, the leader last. Answers why one stays.
+/// Members that stay, the next to go first: those whose volume is lost, then those that never joined, then those that would
+/// have to move, then the highest ordinals, the leader last.
+pub(crate) fn in_leaving_order(group: &Group<'_>, record: &GroupStatus) -> Vec<MemberRecord> {
+    let staying = record.members.iter().filter(|member| stays(member));
+    let mut members: Vec<_> = staying.cloned().collect();
+    members.sort_by_cached_key(|member| {
+        let is_lost = group.has_lost_volume(member);
+        let is_leader = !is_lost && group.is_leader(&member.name);
+        let has_joined = member.state == MemberState::Joined;
+        let is_placed = !matches!(
+            misplacement(group, member),
+            Some(Misplacement::Class(_) | Misplacement::Size(_))
+        );
+        (
+            !is_lost,
+            is_leader,
+            has_joined,
+            is_placed,
+            Reverse(member.ordinal),
+        )
+    });
+    members
+}
+
+/// Marks members that are to go, as many at a time as the type allows. Answers why one stays.
 pub(super) fn choose(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -46,18 +70,7 @@ pub(super) fn choose(
         MembershipChange::Set => usize::MAX,
     };
     let going = next.members.iter().filter(|member| !stays(member)).count();
-    let mut victims: Vec<_> = next
-        .members
-        .iter()
-        .filter(|member| stays(member))
-        .cloned()
-        .collect();
-    victims.sort_by_key(|member| {
-        let is_lost = group.has_lost_volume(member);
-        let is_leader = !is_lost && group.is_leader(&member.name);
-        let has_joined = member.state == MemberState::Joined;
-        (!is_lost, is_leader, has_joined, Reverse(member.ordinal))
-    });
+    let mut victims = in_leaving_order(group, next);
     victims.truncate(surplus.min(at_a_time.saturating_sub(going)));
     if let Some((victim, why)) = founding::unexplained_data(group, &victims)
         .or_else(|| first_reason_to_stay(group, &victims))
@@ -138,7 +151,7 @@ fn can_hand_over(group: &Group<'_>, member: &MemberRecord) -> bool {
     !image.has(Verb::Leave)
         || image.rule(Verb::Leave).runs_on != RunsOn::Self_
         || group.is_running(&member.name)
-        || (group.has_lost_volume(member)
+        || (is_given_up(group, member)
             && (image.has(Verb::Forget) || !image.manifest.membership.quorum))
 }
 
@@ -335,7 +348,8 @@ fn take(
             if let Some(member) = members.find(|known| known.name == *name) {
                 member.state = MemberState::Left;
             }
-            next.changes.retain(|change| change.member != *name);
+            next.changes
+                .retain(|change| change.member != *name || change.kind == ChangeKind::Rebuild);
             plan.events.push(Event {
                 reason: "MemberLeft",
                 message: format!("{name} left"),
@@ -424,5 +438,11 @@ fn has_nothing(group: &Group<'_>, member: &MemberRecord) -> bool {
     let is_empty = group.status(&member.name).is_some_and(|status| {
         status.data == Some(DataState::Fresh) && status.engine.phase == EnginePhase::Waiting
     });
-    is_empty || group.has_lost_volume(member)
+    is_empty || is_given_up(group, member)
+}
+
+/// Whether nothing is expected of a member any more: its volume is lost, or it is down and a person has ordered its rebuild.
+fn is_given_up(group: &Group<'_>, member: &MemberRecord) -> bool {
+    let is_ordered = group.change(ChangeKind::Rebuild, &member.name).is_some();
+    group.has_lost_volume(member) || is_ordered && !group.is_running(&member.name)
 }

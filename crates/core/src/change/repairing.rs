@@ -7,7 +7,8 @@ use backlot_standard::status::EnginePhase;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::joining::has_failed;
-use super::restarting::describe;
+use super::misplacement::{Misplacement, out_of_reach};
+use super::turns::describe;
 use crate::adoption::has_older_volume;
 use crate::cluster::{Group, is_coming_up, stays};
 use crate::plan::Plan;
@@ -55,6 +56,14 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         let is_due =
             member.revision != group.revision && is_down(member) && !awaits_node(group, member);
         if is_due && !is_risky(member) && !group.is_volume_deleted(&member.name) {
+            // With the wanted nodes its pod might never start.
+            if let Some(why) = out_of_reach(group, member).filter(|_| member.incarnation.is_some())
+            {
+                if let Misplacement::Unsure(questions) = why {
+                    plan.questions.extend(questions);
+                }
+                continue;
+            }
             let change = describe(group, member);
             member.revision = group.revision;
             plan.activities.push(working(

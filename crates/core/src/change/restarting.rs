@@ -5,8 +5,6 @@
 //! first. Nobody goes down by a decision that was made before the others were looked at.
 
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
-use backlot_standard::config::RoleOrder;
-use backlot_standard::manifest::RollOrder;
 use backlot_standard::operation::Act;
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::result::ClusterHealth;
@@ -16,10 +14,11 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::Progress;
 use super::membership::{self, Unread};
+use super::misplacement::misplacement;
+use super::turns::{self, describe, differences_of, in_turn};
 use crate::cluster::{self, Group, stays};
 use crate::plan::Plan;
 use crate::reason::{Activity, counted, stuck, working};
-use crate::revision::differences;
 use crate::snapshot::{Observed, Question, belongs_to};
 use crate::{build, objects, pods};
 
@@ -166,15 +165,10 @@ fn may_still_begin(facts: &Facts<'_>, plan: &mut Plan) -> Option<bool> {
     }
 }
 
-/// Whether a member is to get another revision: by what its pod says, where others may count on it.
+/// Whether a member is to get another revision; its record may have changed in this reconcile.
 fn is_outdated(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord) -> bool {
-    let pod = group.snapshot.objects.pod(&member.name);
-    let runs = pod
-        .filter(|_| group.may_be_needed(member))
-        .map(pods::revision);
     let recorded = next.members.iter().find(|known| known.name == member.name);
-    let revision = runs.or(recorded.map(|known| known.revision));
-    revision.is_some_and(|revision| revision != group.revision)
+    recorded.is_some_and(|member| !differences_of(group, member).is_empty())
 }
 
 /// Members that wait for a restart or an update, the next one first.
@@ -193,16 +187,15 @@ fn in_restart_order<'a>(group: &'a Group<'_>, next: &GroupStatus) -> Vec<&'a Mem
             && (for_settings || is_outdated(group, next, member))
     };
     let mut members: Vec<_> = group.record.members.iter().filter(needs_restart).collect();
-    let first = first_role(group, &members);
-    members.sort_by_key(|member| {
-        let leads = group.is_leader(&member.name);
-        let rank = match (first, group.wanted.manifest.roll.order) {
-            (Some(RoleOrder::Leader), _) | (None, RollOrder::LeaderFirst) => !leads,
-            (Some(RoleOrder::Followers), _) | (None, RollOrder::LeaderLast) => leads,
-            (None, RollOrder::Any) => false,
-        };
-        (rank, member.ordinal)
+    let statuses = members
+        .iter()
+        .filter_map(|member| group.status(&member.name));
+    let pending = statuses.flat_map(|status| {
+        let keys = status.config.pending_restart.iter();
+        keys.map(|key| (key, status.config.applied.get(key)))
     });
+    let pending = pending.collect();
+    in_turn(group, &mut members, &pending);
     members
 }
 
@@ -216,6 +209,8 @@ struct Facts<'a> {
 /// Why nobody may go down now, in the order in which people should read it.
 const REASONS_TO_WAIT: &[fn(&Facts<'_>) -> Option<Activity>] = &[
     settings_were_refused,
+    window_is_closed,
+    member_must_move,
     settings_are_being_taken_up,
     claim_is_terminating,
     credential_is_missing,
@@ -228,7 +223,7 @@ fn may_go_down(facts: &Facts<'_>) -> Result<(), Obstacle> {
         return Err(Obstacle::Waits(reason));
     }
     if facts.is_update {
-        is_next_pod_taken(facts)?;
+        is_next_pod_taken(facts.group, facts.member)?;
     }
     keeps_quorum(facts)?;
     may_disrupt(facts.group, &facts.member.name)
@@ -253,8 +248,8 @@ fn keeps_quorum(facts: &Facts<'_>) -> Result<(), Obstacle> {
 
 /// Whether Kubernetes would take the member's next pod: a placement that it refuses, an admission hook or a limit of
 /// the namespace must cost nobody the pod that runs.
-fn is_next_pod_taken(facts: &Facts<'_>) -> Result<(), Obstacle> {
-    let (group, name) = (facts.group, &facts.member.name);
+pub(super) fn is_next_pod_taken(group: &Group<'_>, member: &MemberRecord) -> Result<(), Obstacle> {
+    let name = &member.name;
     let message = |why: &str| format!("{name} stays as it is: {why}");
     match group.snapshot.answers.pods.get(name) {
         Some(Observed::Known(()) | Observed::Absent) => Ok(()),
@@ -264,7 +259,7 @@ fn is_next_pod_taken(facts: &Facts<'_>) -> Result<(), Obstacle> {
             let revision = group.wanted_revision();
             let made = revision.and_then(|revision| {
                 let image = group.snapshot.images.get(&revision.image)?;
-                let mut member = facts.member.clone();
+                let mut member = member.clone();
                 member.revision = revision.number;
                 Some(objects::member_pod(group, &member, revision, image))
             });
@@ -286,6 +281,19 @@ fn restart_waits(facts: &Facts<'_>, why: &str) -> Activity {
         "a restart"
     };
     working("RestartWaits", format!("{members} for {what}; {why}"))
+}
+
+fn window_is_closed(facts: &Facts<'_>) -> Option<Activity> {
+    turns::window_is_closed(facts.group, facts.member)
+}
+
+/// Its successor will be as it is wanted; and its own pod might find no node.
+fn member_must_move(facts: &Facts<'_>) -> Option<Activity> {
+    let why = misplacement(facts.group, facts.member)?;
+    Some(restart_waits(
+        facts,
+        &format!("{} is to move first, for {why}", facts.member.name),
+    ))
 }
 
 /// The first member tries new settings for all: where its engine refuses them, nobody follows.
@@ -371,7 +379,7 @@ fn another_member_is_unhealthy(facts: &Facts<'_>) -> Option<Activity> {
     })
 }
 
-enum Obstacle {
+pub(super) enum Obstacle {
     Asks(Vec<Question>),
     Waits(Activity),
 }
@@ -451,44 +459,4 @@ fn begin(facts: &Facts<'_>, next: &mut GroupStatus) -> Activity {
 /// Names the engine's run that is to end, so that the operation can never apply to a later one.
 fn run_id(name: &str, status: &MemberStatus) -> String {
     format!("restart/{name}/{}/{}", status.boot_id, status.engine.starts)
-}
-
-/// How the wanted revision differs from the member's own, in words.
-pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
-    let changes = group
-        .revision_of(member)
-        .zip(group.wanted_revision())
-        .map(|(own, wanted)| differences(own, wanted))
-        .unwrap_or_default();
-    if changes.is_empty() {
-        "its new pod".to_owned()
-    } else {
-        changes.join(", ")
-    }
-}
-
-/// The role that must restart first, when a waiting setting demands one: some engines refuse a
-/// follower with less than its leader has. The order of a raised value is the setting's own, that of
-/// a lowered one the reverse.
-fn first_role(group: &Group<'_>, waiting: &[&MemberRecord]) -> Option<RoleOrder> {
-    let wanted = &group.component.config;
-    let statuses = waiting
-        .iter()
-        .filter_map(|member| group.status(&member.name));
-    let mut pending = statuses.flat_map(|status| {
-        let keys = status.config.pending_restart.iter();
-        keys.map(move |key| (key, status.config.applied.get(key)))
-    });
-    pending.find_map(|(key, before)| {
-        let setting = group.wanted.manifest.config.get(key)?;
-        let raised = setting.raise_first_on?;
-        let after = wanted.get(key).map(String::as_str);
-        let is_lowered = setting
-            .lowers(before.map(String::as_str), after)
-            .unwrap_or(false);
-        Some(match (raised, is_lowered) {
-            (RoleOrder::Followers, false) | (RoleOrder::Leader, true) => RoleOrder::Followers,
-            (RoleOrder::Followers, true) | (RoleOrder::Leader, false) => RoleOrder::Leader,
-        })
-    })
 }

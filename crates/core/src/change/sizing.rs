@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use backlot_api::database::{GroupStatus, MemberRecord};
+use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::StartOrder;
 
 use super::removal;
@@ -13,13 +13,24 @@ use crate::reason::{Activity, counted, stuck};
 
 /// Brings the number of records to the wanted one; answers what stands in the way.
 pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activity> {
-    let target = group.component.members as usize;
     let staying = next.members.iter().filter(|member| stays(member)).count();
+    let awaits = |kind| {
+        group
+            .changes(kind)
+            .any(|change| group.member(&change.member).is_some_and(stays))
+    };
+    let wanted = group.component.members as usize;
+    // A successor is there beside the member that it replaces.
+    let target = wanted
+        + usize::from(awaits(ChangeKind::Move) || awaits(ChangeKind::Rebuild) && staying > wanted);
     let obstacle = match staying.cmp(&target) {
         Ordering::Less => {
-            // Who is lost with its volume keeps its place until it has left.
-            let is_replaced =
-                |member: &&MemberRecord| !stays(member) && group.lost_claim(member).is_some();
+            // Who is lost with its volume, or is rebuilt, keeps its place until it has left.
+            let is_replaced = |member: &&MemberRecord| {
+                !stays(member)
+                    && (group.lost_claim(member).is_some()
+                        || group.change(ChangeKind::Rebuild, &member.name).is_some())
+            };
             let replaced = next.members.iter().filter(is_replaced).count();
             let missing = (target - staying).saturating_sub(replaced);
             let missing = removal::take_back(group, next, missing);
@@ -34,7 +45,11 @@ pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activi
 
 /// Adds members under ordinals that no volume occupies: the data of a former member is never taken
 /// for that of a new one.
-fn grow(group: &Group<'_>, next: &mut GroupStatus, mut missing: usize) -> Option<Activity> {
+pub(crate) fn grow(
+    group: &Group<'_>,
+    next: &mut GroupStatus,
+    mut missing: usize,
+) -> Option<Activity> {
     let manifest = &group.wanted.manifest;
     let component = &group.component.declared;
     let ids = manifest.ids(&component.name);

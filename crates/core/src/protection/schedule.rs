@@ -2,12 +2,12 @@
 //! once, and a Database without any gets one at once.
 
 use backlot_api::{Backup, BackupSpec, Shared, labels};
-use croner::Cron;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::taking::method;
 use super::{Act, Facts, SOON, Step, Subject, conditions_of, find, is_open, made, since, taken};
+use crate::calendar;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 
@@ -20,21 +20,12 @@ const FAILURES_KEPT: usize = 3;
 
 /// The first time of a schedule after `then`, or why there is none.
 pub(super) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, Refusal> {
-    let refused = |why: &dyn std::fmt::Display| {
+    calendar::next(schedule, then).map_err(|why| {
         let message = format!(
             "spec.backup: schedule `{schedule}`: {why}. Every night at two in UTC is \"0 2 * * *\""
         );
         refuse("InvalidSchedule", message)
-    };
-    if !matches!(schedule.split_whitespace().count(), 1 | 5) {
-        return Err(refused(&"five fields are needed"));
-    }
-    let cron: Cron = schedule.parse().map_err(|error| refused(&error))?;
-    let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
-    let next = cron
-        .find_next_occurrence(&then, false)
-        .map_err(|error| refused(&error))?;
-    Timestamp::from_second(next.timestamp()).map_err(|error| refused(&error))
+    })
 }
 
 /// Whether it is time for the next of `own`, the oldest first; or it `is_needed` anyway. Drops old failures.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: only a Database that names this one as its owner is ever deleted.
 
-use backlot_api::database::DeletionPolicy;
+use backlot_api::database::{ChangePolicy, DeletionPolicy};
 use backlot_api::protection::{BackupSettings, Interval, RestoreFrom};
 use backlot_api::{Backup, Database, DatabaseSpec, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -133,6 +133,7 @@ fn trial(subject: Subject<'_>, settings: &BackupSettings, backup: &Backup) -> Da
         version: Some(wanted.class_version.clone()),
         members: if is_spread { source.members } else { fewest },
         durability: None,
+        changes: ChangePolicy::default(),
         paused: false,
         stopped: false,
         deletion_policy: DeletionPolicy::Delete,

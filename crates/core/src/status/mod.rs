@@ -2,9 +2,10 @@
 
 mod members;
 mod verdict;
+mod version;
 
 use backlot_api::database::{
-    BindingReference, DatabaseStatus, GroupStatus, MemberRecord, Revision,
+    BindingReference, DatabaseStatus, GroupStatus, LastLeader, MemberRecord, Revision,
 };
 use backlot_api::labels::{CLUSTER_UID, COMPONENT};
 use backlot_standard::request::MemberState;
@@ -45,18 +46,40 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         Some(wanted) if wanted.stopped && !wanted.paused => {
             stopped(snapshot, wanted, plan, previous)
         }
-        Some(wanted) => followed(snapshot, wanted, plan, previous),
+        Some(wanted) => {
+            let is_held = validation.held.as_ref().is_some_and(|held| held.is_edit);
+            followed(snapshot, wanted, plan, previous, is_held)
+        }
         None => (unobserved(previous), vec![]),
     };
-    if validation.refusals.is_empty() {
-        status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
-    } else {
+    if !validation.refusals.is_empty() {
         status.summary = Some(refused(&validation.refusals, &mut verdicts));
+    } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
+        status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
     }
+    let followed = validation.followed.as_ref();
+    verdicts.extend(followed.and_then(|wanted| version::up_to_date(snapshot, wanted, plan)));
+    status.plan.clone_from(&plan.held);
+    note_leader(&mut status, now);
     status.observed_generation = generation;
     status.summary = status.summary.as_deref().map(truncate);
     status.conditions = conditions(&before, verdicts, generation, now);
     status
+}
+
+fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
+    let last = status.last_leader.as_ref().map(|it| it.member.clone());
+    if let Some(member) = status
+        .leader
+        .clone()
+        .filter(|leader| Some(leader) != last.as_ref())
+    {
+        status.last_leader = Some(LastLeader {
+            member,
+            after: last,
+            since: Time(now),
+        });
+    }
 }
 
 /// Status of a Database whose members follow a spec, and the verdicts on it: Ready first.
@@ -65,6 +88,7 @@ fn followed(
     wanted: &Wanted,
     plan: &Plan,
     previous: DatabaseStatus,
+    is_held: bool,
 ) -> (DatabaseStatus, Vec<Verdict>) {
     let leader = routes::leader(snapshot, wanted).map(|status| status.member.clone());
     let available = verdict::available(snapshot, wanted, plan, leader.as_deref());
@@ -86,7 +110,7 @@ fn followed(
         it.reason != "VolumeNearlyFull" || unhealthy.is_empty() && engine.is_none()
     };
 
-    let is_applied = !plan.activities.iter().any(is_unapplied);
+    let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
     let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
     let is_settled = is_up && first(ActivityKind::Working).is_none();
     let closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);

@@ -4,9 +4,11 @@
 //! nothing: members follow the spec that was accepted last, and only doubt about identity can take
 //! that away from them.
 
+mod admission;
 mod draft;
 mod founder;
 mod members;
+mod placement;
 mod restore;
 mod settings;
 mod sizes;
@@ -16,11 +18,12 @@ use backlot_api::DatabaseSpec;
 use backlot_standard::manifest::{DurabilityLevel, Leadership};
 use kube::ResourceExt;
 
-use crate::adoption;
-use crate::names;
+use crate::preview::Preview;
 pub use crate::reason::Refusal;
 use crate::snapshot::{Snapshot, UsableImage};
 use crate::wanted::Wanted;
+use crate::{adoption, gates, names};
+pub use admission::Held;
 use draft::Draft;
 
 /// Refusals that are told at once; who made more mistakes sees the others afterwards.
@@ -38,9 +41,11 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     founder::stays,
     restore::is_possible,
     members::durability_is_offered,
-    members::placement_is_allowed,
-    members::placement_is_made_of_labels,
-    sizes::volumes_do_not_shrink,
+    placement::is_allowed,
+    placement::is_made_of_labels,
+    placement::takes_no_privileges,
+    sizes::growth_is_possible,
+    |draft| gates::check(&draft.spec.changes, draft.snapshot.now),
 ];
 
 /// What the spec of a Database comes to.
@@ -51,21 +56,53 @@ pub struct Validation {
     pub followed: Option<Wanted>,
     /// Why the spec is refused; empty when it is accepted.
     pub refusals: Vec<Refusal>,
+    /// The spec is valid and waits; members follow the one accepted last.
+    pub held: Option<Held>,
 }
 
 /// Validates the spec: a refused edit changes nothing, and keeps nobody from healing what it would have
 /// changed.
 pub fn validate(snapshot: &Snapshot) -> Validation {
-    match check(snapshot) {
-        Ok(wanted) => Validation {
-            followed: Some(wanted),
-            refusals: vec![],
-        },
-        Err(refusals) => Validation {
-            followed: accepted(snapshot),
-            refusals,
-        },
+    let refused = |refusals| Validation {
+        followed: accepted(snapshot),
+        refusals,
+        held: None,
+    };
+    let wanted = match check(snapshot) {
+        Ok(wanted) => wanted,
+        Err(refusals) => return refused(refusals),
+    };
+    let (mut followed, mut held) = (wanted, None);
+    if let Some(before) = admission::is_news(snapshot, &followed)
+        .then(|| accepted(snapshot))
+        .flatten()
+    {
+        held = match admission::judge(snapshot, Some(&before), &followed) {
+            Ok(preview) => admission::hold(snapshot, &followed, preview),
+            Err(refusal) => return refused(vec![refusal]),
+        };
+        if held.is_some() {
+            followed = Wanted {
+                policy: followed.policy,
+                ..before
+            };
+        }
     }
+    Validation {
+        followed: Some(followed),
+        refusals: vec![],
+        held,
+    }
+}
+
+/// What the operator does when it sees this spec.
+///
+/// # Errors
+/// Every refusal, at least one.
+pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
+    let wanted = check(snapshot)?;
+    admission::judge(snapshot, accepted(snapshot).as_ref(), &wanted)
+        .map_err(|refusal| vec![refusal])
 }
 
 /// Checks a snapshot's spec against its image and what exists.
@@ -166,6 +203,8 @@ impl Draft<'_> {
             durability,
             placement: self.spec.placement.clone(),
             storage_class: self.spec.storage.class_name.clone(),
+            growth: sizes::growth(self.spec),
+            policy: self.spec.changes.clone(),
             access_mode: self.spec.storage.access_mode,
             deletion_policy: self.spec.deletion_policy,
             paused: self.spec.paused,

@@ -8,6 +8,7 @@ use backlot_standard::result::Role;
 use backlot_standard::status::{EnginePhase, MemberStatus};
 
 use super::draft::{Draft, Part};
+use super::sizes;
 use crate::class;
 use crate::reason::{Activity, Refusal, paused, refuse};
 use crate::snapshot::Observed;
@@ -182,6 +183,7 @@ pub(super) fn component(draft: &Draft<'_>, part: &Part<'_>) -> WantedComponent {
             .unwrap_or(part.component.minimum_memory_bytes),
         cpu_millis: part.cpu.value.read.unwrap_or(0),
         storage_bytes: part.storage.value.read.unwrap_or(0),
+        shrinks_volumes: sizes::is_lowered(draft, part),
         config: config(draft, part),
     }
 }

@@ -1,13 +1,11 @@
 //! Rules of CPU, memory and storage.
 
-use backlot_api::labels;
-use backlot_standard::manifest::Component;
+use backlot_api::DatabaseSpec;
 
 use super::draft::{self, Draft, Given, Quantity};
-use crate::quantity::show_bytes;
+use crate::quantity::{self, show_bytes};
 use crate::reason::{Refusal, refuse};
-use crate::snapshot::{annotation, belongs_to, label};
-use crate::volumes;
+use crate::wanted::Growth;
 
 /// Smallest volume that is worth asking for.
 const LEAST_STORAGE_BYTES: u64 = 1 << 20;
@@ -71,42 +69,44 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
     parts.map(refusal).collect()
 }
 
-/// Compared with the spec that was accepted, not with what exists: a volume that somebody enlarged by
-/// hand is fine. A size that no volume has reached yet can be taken back.
-pub(super) fn volumes_do_not_shrink(draft: &Draft<'_>) -> Vec<Refusal> {
+/// Whether a component's size is less than in the spec that was accepted last. Not compared with what exists: a volume that
+/// somebody enlarged by hand is fine.
+pub(super) fn is_lowered(draft: &Draft<'_>, part: &draft::Part<'_>) -> bool {
     let status = draft.snapshot.database.status.as_ref();
-    let Some(accepted) = status.and_then(|status| status.accepted_spec.as_ref()) else {
-        return vec![];
-    };
-    let shrinks = |part: &draft::Part<'_>| {
-        let before = draft::part(accepted, part.component).storage.value.read?;
-        let wants = part.storage.value.read.filter(|wants| *wants < before)?;
-        if largest_volume(draft, part.component).is_some_and(|has| has <= wants) {
-            return None;
-        }
-        let (field, before) = (&part.storage.field, show_bytes(before));
-        Some(refuse(
-            "StorageChangeRefused",
-            format!(
-                "{field}: {} refused: volumes never shrink, and they have {before}. Set it back to \
-                 {before}",
-                show_bytes(wants)
-            ),
-        ))
-    };
-    draft.parts.iter().filter_map(shrinks).collect()
+    let accepted = status.and_then(|status| status.accepted_spec.as_ref());
+    accepted.is_some_and(|accepted| {
+        part.storage.value.read < draft::part(accepted, part.component).storage.value.read
+    })
 }
 
-/// What the largest volume of a component has; `None` when that is not known of each.
-fn largest_volume(draft: &Draft<'_>, component: &Component) -> Option<u64> {
-    let claims = draft.snapshot.objects.claims.iter();
-    let own = claims.filter(|claim| {
-        belongs_to(*claim, &draft.identity.cluster_uid)
-            && label(*claim, labels::COMPONENT) == Some(&component.name)
-            && annotation(*claim, labels::LEFT).is_none()
-    });
-    let sizes = own
-        .map(|claim| volumes::capacity(claim))
-        .collect::<Option<Vec<_>>>()?;
-    sizes.into_iter().max()
+/// `spec.storage.autoGrow`, if it can be read.
+pub(super) fn growth(spec: &DatabaseSpec) -> Option<Growth> {
+    let given = spec.storage.auto_grow.as_ref()?;
+    Some(Growth {
+        threshold: given.threshold.unwrap_or(80),
+        step: quantity::bytes(&given.step).filter(|step| *step >= LEAST_STORAGE_BYTES)?,
+        max: quantity::bytes(&given.max)?,
+    })
+}
+
+pub(super) fn growth_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
+    let largest = draft
+        .parts
+        .iter()
+        .filter_map(|part| part.storage.value.read)
+        .max()
+        .unwrap_or(0);
+    let why = match growth(draft.spec) {
+        _ if draft.spec.storage.auto_grow.is_none() => return vec![],
+        Some(growth) if growth.max >= largest => return vec![],
+        Some(_) => format!(
+            ".max is less than the {} that volumes have at least. Raise it",
+            show_bytes(largest)
+        ),
+        None => ": step and max are sizes of at least 1Mi, e.g. 10Gi".to_owned(),
+    };
+    vec![refuse(
+        "QuantityRefused",
+        format!("spec.storage.autoGrow{why}"),
+    )]
 }

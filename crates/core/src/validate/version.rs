@@ -1,7 +1,10 @@
 //! Which image members are to run: the one that the class names for the version, as long as the data
-//! can go there and back again.
+//! can go there (SPEC §5.5).
 
-use backlot_api::database::GroupStatus;
+use std::collections::BTreeMap;
+
+use backlot_api::database::UpgradeRecord;
+use backlot_standard::changes::{PointOfNoReturn, line, numbers};
 use backlot_standard::manifest::{Component, Manifest};
 
 use crate::founding_record;
@@ -28,6 +31,19 @@ pub(super) fn accepted(snapshot: &Snapshot) -> Option<&UsableImage> {
     snapshot.images.get(&recorded(snapshot)?)
 }
 
+/// The upgrade that has not ended, by status or else by the founding record.
+pub(super) fn upgrade(snapshot: &Snapshot) -> Option<UpgradeRecord> {
+    let status = snapshot.database.status.as_ref();
+    match status.filter(|status| !status.groups.is_empty()) {
+        Some(status) => status.groups.iter().find_map(|group| group.upgrade.clone()),
+        None => founding_record::read(snapshot)
+            .ok()??
+            .groups
+            .into_iter()
+            .find_map(|group| group.upgrade),
+    }
+}
+
 /// The image for the spec, and why it is not the one that the class names now.
 pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activity>), Refusal> {
     let running = accepted(snapshot);
@@ -49,14 +65,11 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
             None => Ok((target, None)),
         };
     };
-    if running.pinned == target.pinned {
-        return Ok((target, None));
-    }
     let Some(why) = why_not(snapshot, running, target) else {
         return Ok((target, None));
     };
     let (from, to) = (&running.manifest.version, &target.manifest.version);
-    if asks_for_another(snapshot, running) {
+    if asks_for_another(snapshot, running) || running.pinned == target.pinned {
         let version = &running.class_version;
         return Err(refuse(
             "UpgradeNotSupported",
@@ -84,26 +97,95 @@ fn why_not(snapshot: &Snapshot, running: &UsableImage, target: &UsableImage) -> 
     if shape(from) != shape(to) {
         return Some("its volumes or components differ".to_owned());
     }
+    let (from_line, to_line) = (line(&from.version), line(&to.version));
+    match upgrade(snapshot) {
+        Some(it) if to_line == line(&it.from) && it.passed => Some(format!(
+            "the upgrade to {} has passed its point of no return",
+            it.to
+        )),
+        Some(it) if to_line == line(&it.from) && from_line != to_line => {
+            why_not_patched(snapshot, &it.from, target)
+        }
+        Some(it) if to_line == line(&it.to) && from_line != to_line => {
+            why_not_patched(snapshot, &it.to, target)
+        }
+        _ if from_line == to_line => why_not_patched(snapshot, &from.version, target),
+        Some(it) => Some(format!(
+            "the upgrade from {} to {} has not ended",
+            it.from, it.to
+        )),
+        None if snapshot
+            .database
+            .status
+            .as_ref()
+            .is_none_or(|it| it.accepted_spec.is_none()) =>
+        {
+            Some(
+                "volumes are taken back with the version that wrote them, and upgraded afterwards"
+                    .to_owned(),
+            )
+        }
+        None => why_no_way(snapshot, from, to),
+    }
+}
+
+/// The same for a version of the same line as `from`.
+fn why_not_patched(snapshot: &Snapshot, from: &str, target: &UsableImage) -> Option<String> {
     let groups = snapshot
         .database
         .status
         .iter()
         .flat_map(|status| &status.groups);
-    let is_still_run = |group: &GroupStatus| {
-        let mut revisions = group.revisions.iter();
-        revisions.any(|revision| revision.image == target.pinned)
-    };
-    match patch_levels(&from.version, &to.version) {
-        Some((from, to)) if from <= to => None,
-        // As long as a member has not left the older one, all can go back to it.
-        Some(_) if groups.into_iter().any(is_still_run) => None,
-        Some(_) => Some(
-            "data that a newer patch level has written is not given to an older one".to_owned(),
-        ),
-        None => {
-            Some("this operator takes newer patch levels only, no other versions yet".to_owned())
-        }
+    // As long as a member has not left the older one, all can go back to it.
+    let is_still_run = groups
+        .flat_map(|group| &group.revisions)
+        .any(|it| it.image == target.pinned);
+    let patch = |version: &str| version.rsplit('.').next()?.parse::<u64>().ok();
+    let is_older = patch(&target.manifest.version) < patch(from);
+    (is_older && !is_still_run).then(|| {
+        "data that a newer patch level has written is not given to an older one".to_owned()
+    })
+}
+
+/// The same for another line; names the versions of the class that lie between.
+fn why_no_way(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> Option<String> {
+    let (own, wanted) = (numbers(line(&from.version)), numbers(line(&to.version)));
+    if wanted < own {
+        let way_here = from.upgrade.from(&to.version);
+        let is_open = way_here.is_some_and(|it| it.point_of_no_return == PointOfNoReturn::None);
+        return (!is_open)
+            .then(|| "there is no way back to it; restore a backup that it has made".to_owned());
     }
+    if to.upgrade.from(&from.version).is_some() {
+        return None;
+    }
+    let lines: Vec<_> = to.upgrade.ranges.iter().map(|it| &*it.from).collect();
+    if lines.is_empty() {
+        return Some("its image takes no data of another release line".to_owned());
+    }
+    let offered = snapshot
+        .class
+        .iter()
+        .flat_map(|class| &class.status)
+        .flat_map(|status| &status.versions);
+    let offered =
+        offered.filter_map(|it| Some((numbers(line(it.engine_version.as_ref()?)), &*it.version)));
+    // Of each line the last, which is the newest.
+    let between: BTreeMap<_, _> = offered
+        .filter(|(line, _)| own < *line && *line < wanted)
+        .collect();
+    let way = if between.is_empty() {
+        "and the class has no version between".to_owned()
+    } else {
+        format!(
+            "so go by {} first",
+            between.into_values().collect::<Vec<_>>().join(", then ")
+        )
+    };
+    Some(format!(
+        "it takes over from {} only, {way}",
+        lines.join(" or ")
+    ))
 }
 
 /// What two images must have in common, so that members of both form one cluster on the same volumes.
@@ -131,35 +213,4 @@ fn shape(manifest: &Manifest) -> impl PartialEq + use<> {
             .map(|volume| (volume.name.clone(), volume.path.clone()))
             .collect::<Vec<_>>(),
     )
-}
-
-/// The last numbers of two versions that differ in nothing else.
-fn patch_levels(from: &str, to: &str) -> Option<(u64, u64)> {
-    if from == to {
-        return Some((0, 0));
-    }
-    let (from_line, from_patch) = from.rsplit_once('.')?;
-    let (to_line, to_patch) = to.rsplit_once('.')?;
-    let levels = (from_patch.parse().ok()?, to_patch.parse().ok()?);
-    (from_line == to_line).then_some(levels)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_last_number_is_a_patch_level() {
-        for (from, to, levels) in [
-            ("15.18", "15.19", Some((18, 19))),
-            ("4.1.1", "4.1.0", Some((1, 0))),
-            ("7.0.15", "7.2.0", None),
-            ("15.18", "16.18", None),
-            ("7", "8", None),
-            ("7", "7", Some((0, 0))),
-            ("1.2-beta", "1.2-rc", None),
-        ] {
-            assert_eq!(patch_levels(from, to), levels, "{from} → {to}");
-        }
-    }
 }

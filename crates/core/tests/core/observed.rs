@@ -169,6 +169,7 @@ impl Member {
             restored: false,
             log: None,
             nearly_full: BTreeMap::new(),
+            full_at_bytes: BTreeMap::new(),
             blocked: None,
             operations: self.operations.clone(),
         }

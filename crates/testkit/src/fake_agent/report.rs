@@ -125,6 +125,7 @@ impl State {
             restored: false,
             log: None,
             nearly_full: BTreeMap::new(),
+            full_at_bytes: BTreeMap::new(),
             blocked: agent.blocked.clone(),
             operations: open
                 .into_iter()

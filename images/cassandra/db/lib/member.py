@@ -42,9 +42,13 @@ def knock(*words):
     return door
 
 
-def ask(*words):
+def reply(*words):
     door = knock(*words)
-    answer = loads(b"".join(iter(lambda: door.recv(65536), b"")))
+    return loads(b"".join(iter(lambda: door.recv(65536), b"")))
+
+
+def ask(*words):
+    answer = reply(*words)
     if "error" in answer:
         go_on(f"{words[0]}: {answer['error']}")
     return answer["value"]
@@ -384,6 +388,20 @@ def can_disrupt():
     why = f"{', '.join(down)} must come back first" if down else "no other member serves"
     blockers = [] if allowed else [(asked[0], why, "wait, or add members")]
     done(output={"allowed": allowed}, blockers=blockers)
+
+
+def maintain():
+    task = env["DB_PARAM_TASK"]
+    if task not in ("repair", "cleanup", "upgradesstables"):
+        fail(20, "UnknownTask", f"there is no task {task}")
+    if not all(settled().values()) and task == "repair":
+        later("a repair needs all members", 10)
+    error = reply("task", task, env["DB_OPERATION_ID"]).get("error")
+    if error == "is under way":
+        go_on(f"{task} {error}")
+    if error:
+        fail(30, "TaskFailed", f"{task}: {error}")
+    done(True)
 
 
 def reconfigure():

@@ -33,6 +33,7 @@ OffsetCommit 8 8; group:s generation:i member:s instance:s
 OffsetFetch 9 7; group:s topics[name:s partitions:I] stable:?;
   throttle:i topics[name:s partitions[index:i offset:q epoch:i note:s code:h]] code:h;
 ListGroups 16 3; ; throttle:i code:h groups[name:s protocol:s];
+ApiVersions 18 4; name:s version:s; ;
 CreateTopics 19 5; topics[name:s partitions:i copies:h assignments[index:i replicas:I]
   configs[name:s value:s]] timeout:i check:?; throttle:i topics[name:s error:h message:s];
 CreateAcls 30 3; acls[kind:b name:s pattern:b principal:s host:s operation:b permission:b];
@@ -53,10 +54,13 @@ AlterUserScramCredentials 51 0; drop[name:s kind:b] set[name:s kind:b rounds:i s
 DescribeQuorum 55 2; topics[name:s partitions[index:i]];
   error:h message:s topics[name:s partitions[index:i error:h message:s leader:i epoch:i high:q
   voters[id:i dir:u end:q fetched:q caught:q] observers[id:i dir:u end:q fetched:q caught:q]]];
+UpdateFeatures 57 1; timeout:i updates[name:s level:h kind:b] check:?; throttle:i error:h message:s;
 DescribeCluster 60 2; rights:? endpoint:b fenced:?;
   throttle:i error:h message:s endpoint:b cluster:s controller:i
   brokers[id:i host:s port:i rack:s fenced:?];
 UnregisterBroker 64 0; id:i; throttle:i error:h message:s;
+ControllerRegistration 70 0; id:i incarnation:u migrates:? listeners[name:s]
+  features[name:s least:h most:h]; throttle:i error:h message:s;
 AddRaftVoter 80 0; cluster:s timeout:i id:i dir:u listeners[name:s host:s port:H];
   throttle:i error:h message:s;
 RemoveRaftVoter 81 0; cluster:s id:i dir:u; throttle:i error:h message:s;
@@ -159,13 +163,17 @@ class Client:
         self.socket = context.wrap_socket(plain)
         self.stream = self.socket.makefile("rwb")
 
-    def call(self, api, /, **values):
+    def send(self, api, values):
+        """The fields of the answer, and its bytes."""
         head, *both, _ = APIS.split(f"\n{api} ")[1].split(";", 3)
         request, answer = (parse(iter(text.split())) for text in both)
         body = pack(">hhihx", *map(int, head.split()), 0, -1) + encode(request, values)
         self.stream.write(pack(">i", len(body)) + body)
         self.stream.flush()
-        reply = BytesIO(self.read(*unpack(">i", self.read(4))))
+        return answer, BytesIO(self.read(*unpack(">i", self.read(4))))
+
+    def call(self, api, /, **values):
+        answer, reply = self.send(api, values)
         reply.read(5)  # the request's number, and no tagged fields
         return structure(answer, reply)
 
@@ -183,6 +191,18 @@ class Client:
         for replica in replicas:
             replica["up"] = now - replica["caught"] < 5000
         return quorum
+
+    def features(self):
+        """What this server can do, and by name the levels that the cluster uses."""
+        _, reply = self.send("ApiVersions", {"name": "backlot", "version": "1"})
+        reply.read(6)  # the request's number, and an error
+        decode([("key", "h"), ("least", "h"), ("most", "h")], reply)
+        reply.read(4)  # throttle; both lists are tagged fields
+        count = read_length(reply)
+        tagged = {read_length(reply): reply.read(read_length(reply)) for _ in range(count)}
+        known = decode([("name", "s"), ("least", "h"), ("most", "h")], BytesIO(tagged[0]))
+        used = decode([("name", "s"), ("most", "h"), ("least", "h")], BytesIO(tagged[2]))
+        return known, {it["name"]: it["most"] for it in used}
 
     def brokers(self, fenced=False):
         """Those that serve, by number; with `fenced` all that are registered."""

@@ -100,6 +100,13 @@ count() {
   needed=$((joined > 2 && DB_PLAN_TARGET > 2 ? joined / 2 : 0))
 }
 
+# buffers: the limit for what followers have not taken yet, which is kept outside of maxmemory. Cut
+# off there, a copy would begin anew, for ever under many writes.
+buffers() {
+  buffer=$((DB_MEMORY_BYTES > 0 ? (DB_MEMORY_BYTES - 33554432) / 4 : 268435456))
+  echo "replica $buffer $((buffer / 2)) 60"
+}
+
 # settings [APPLY]: `key "value"` of each, as the engine takes them. What a member cannot work with
 # is lowered or raised: refused at a start, it would cost a member that was well.
 settings() {

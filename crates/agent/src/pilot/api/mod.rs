@@ -3,6 +3,7 @@
 
 pub mod door;
 pub mod inspect;
+pub mod local;
 pub mod metrics;
 pub mod mover;
 pub mod request;

@@ -182,6 +182,7 @@ struct Change {
     wanted: Values,
     durability: Option<DurabilityLevel>,
     members: String,
+    raised_memory: u64,
     call: bool,
 }
 
@@ -200,6 +201,7 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
     let news = members != state.session.members
         || durability != state.session.durability
         || state.session.reconfiguring
+        || state.raised_memory > state.session.raised_memory
         || !config::untold(&state.session.told, &wanted, &image.manifest.config).is_empty();
     let call = news && image.has(Verb::Reconfigure);
     let settled = generation == state.session.applied_generation && !call;
@@ -209,6 +211,7 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
         wanted,
         durability,
         members,
+        raised_memory: state.raised_memory,
         call,
     })
 }
@@ -244,6 +247,7 @@ async fn apply(pilot: &Rc<Pilot>, image: &Image, change: &Change) -> Result<(), 
         (session.applied, session.pending_restart) = settled;
         if change.call {
             session.durability = change.durability;
+            session.raised_memory = change.raised_memory;
         } else if session.durability != change.durability {
             session.pending_restart.push(DURABILITY.to_owned());
         }

@@ -111,7 +111,7 @@ impl Pilot {
             address: &self.member.address,
             volume: &state.volume,
             history: state.history,
-            memory_limit: self.member.memory_limit,
+            memory_limit: self.member.memory_limit.max(state.raised_memory),
             applied: state
                 .engine
                 .running

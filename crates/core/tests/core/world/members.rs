@@ -465,6 +465,7 @@ impl World {
             restored: self.restored,
             log: None,
             nearly_full: BTreeMap::new(),
+            full_at_bytes: BTreeMap::new(),
             blocked: agent.blocked.clone(),
             operations: volume
                 .journal

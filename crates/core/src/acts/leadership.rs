@@ -1,185 +1,22 @@
-//! One-shot acts that people ask for by an [`Operation`]. What is asked for is compared with what is there, so
-//! an act may be decided, asked for and answered any number of times.
+//! Switchover, and going on after a majority is lost.
 //!
 //! Invariant: who led is written to the Operation before anybody is asked to hand over.
 
 use std::cmp::Reverse;
 
-use backlot_api::database::{ChangeKind, MemberRecord};
-use backlot_api::operation::{Operation, OperationStatus, Switchover};
-use backlot_standard::manifest::Leadership;
+use backlot_api::database::MemberRecord;
+use backlot_api::operation::Switchover;
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::verb::Verb;
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
+use super::{Request, Step};
 use crate::change::prove_loss;
 use crate::cluster::Group;
 use crate::course::Course::{self, Complete, Refused, Waits};
-use crate::course::conditions;
 use crate::plan::Plan;
-use crate::snapshot::{Question, Snapshot};
-use crate::wanted::Wanted;
-use crate::{pods, reconcile};
 
-/// Seconds after which a switchover that did not come about, or a restart that has not begun, is given up: a later one would surprise.
-const SWITCHOVER_SECONDS: i64 = 60;
-/// The same for a lost majority, where a person first has to prove the loss.
-const RECOVERY_SECONDS: i64 = 3600;
-
-/// What comes next for an Operation.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Step {
-    /// To be written before anything is asked for.
-    pub status: OperationStatus,
-    /// What to ask of members.
-    pub requests: Vec<Request>,
-    /// What must be known first.
-    pub questions: Vec<Question>,
-    /// To be written into the Database's `status.restartOrdered`.
-    pub restart: Option<Time>,
-}
-
-/// A verb that a member is asked for.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Request {
-    /// Who is asked.
-    pub member: String,
-    /// The verb.
-    pub verb: Verb,
-    /// Whom it is about, if that is somebody else.
-    pub subject: Option<String>,
-    /// Why.
-    pub reason: Reason,
-    /// Its parameters.
-    pub params: Map<String, Value>,
-}
-
-/// Decides what comes next for an Operation that is not over. `database` is absent when there is none, and what it
-/// wants when that cannot be told now; `trouble` is what members answered last.
-pub fn step(
-    database: Option<(&Snapshot, Option<&Wanted>)>,
-    operation: &Operation,
-    trouble: Option<&str>,
-    now: Timestamp,
-) -> Step {
-    let mut step = Step {
-        status: operation.status.clone().unwrap_or_default(),
-        ..Step::default()
-    };
-    let name = &operation.spec.database;
-    let course = match database {
-        None => Waits(
-            "NoDatabase",
-            format!("spec.database: there is no {name} in this namespace"),
-        ),
-        Some((_, None)) => Waits(
-            "NotObserved",
-            format!("members of {name} are not known now: see its conditions"),
-        ),
-        Some((_, Some(wanted))) if wanted.paused => {
-            Waits("Paused", format!("spec.paused of {name} is set"))
-        }
-        Some((_, Some(wanted))) if wanted.stopped => {
-            Waits("Stopped", format!("spec.stopped of {name} is set"))
-        }
-        Some((snapshot, Some(wanted))) => act(snapshot, wanted, operation, &mut step),
-    };
-    let age = operation
-        .creation_timestamp()
-        .map(|made| now.duration_since(made.0));
-    let limit = if operation.spec.recover_quorum.is_none() {
-        SWITCHOVER_SECONDS
-    } else {
-        RECOVERY_SECONDS
-    };
-    let has_begun = database.is_some_and(|(snapshot, _)| is_restarting(snapshot, operation));
-    let is_late = !has_begun && age.is_some_and(|age| age.as_secs() > limit);
-    let course = match course {
-        Waits(reason, why) if is_late => {
-            (step.requests, step.questions, step.restart) = (vec![], vec![], None);
-            let why = trouble.unwrap_or(&why);
-            Refused(reason, format!("given up after {limit} seconds: {why}"))
-        }
-        Waits(reason, why) => Waits(reason, trouble.map_or(why, str::to_owned)),
-        Complete(_) | Refused(..) => course,
-    };
-    let before = std::mem::take(&mut step.status.conditions);
-    step.status.conditions = conditions(course, &before, operation, &Time(now));
-    step
-}
-
-fn act(snapshot: &Snapshot, wanted: &Wanted, operation: &Operation, step: &mut Step) -> Course {
-    let (groups, _) = reconcile::groups(snapshot, wanted);
-    if operation.spec.restart.is_some() {
-        return restart(snapshot, &groups, operation, step);
-    }
-    let Some(group) = groups.iter().find(|group| has_leader(group)) else {
-        return Refused(
-            "NotSupported",
-            "members of this type have no leader".to_owned(),
-        );
-    };
-    match &operation.spec.switchover {
-        Some(switchover) => switch_over(group, switchover, step),
-        None => recover_quorum(group, step),
-    }
-}
-
-/// Whether the Database has the order of this Operation, or a later one.
-fn is_restarting(snapshot: &Snapshot, operation: &Operation) -> bool {
-    let status = snapshot.database.status.as_ref();
-    let ordered = status.and_then(|status| status.restart_ordered.as_ref());
-    operation.spec.restart.is_some() && ordered >= operation.metadata.creation_timestamp.as_ref()
-}
-
-/// The order makes another revision, which members take up as any other.
-fn restart(
-    snapshot: &Snapshot,
-    groups: &[Group<'_>],
-    operation: &Operation,
-    step: &mut Step,
-) -> Course {
-    let ordered = operation.creation_timestamp();
-    if !is_restarting(snapshot, operation) {
-        step.restart = ordered;
-        return Waits("Restarting", "the restart is ordered".to_owned());
-    }
-    let members = groups
-        .iter()
-        .flat_map(|group| group.record.members.iter().map(move |it| (group, it)));
-    let is_new = |(group, member): &(&Group<'_>, &MemberRecord)| {
-        let runs = snapshot.objects.pod(&member.name).map(pods::revision);
-        let revision = group.revisions.iter().find(|it| Some(it.number) == runs);
-        revision.is_some_and(|it| it.restart_ordered >= ordered)
-    };
-    let is_back = |(group, member): (&Group<'_>, &MemberRecord)| {
-        group.is_healthy(&member.name) && group.change(ChangeKind::Update, &member.name).is_none()
-    };
-    let (new, all) = (
-        members.clone().filter(is_new).count(),
-        members.clone().count(),
-    );
-    if new == all && members.clone().all(is_back) {
-        return Complete(format!("{new} of {all} members were restarted"));
-    }
-    let status = snapshot.database.status.as_ref();
-    let now = status
-        .and_then(|it| it.summary.as_deref())
-        .unwrap_or_default();
-    Waits(
-        "Restarting",
-        format!("{new} of {all} members have a new pod. {now}"),
-    )
-}
-
-fn has_leader(group: &Group<'_>) -> bool {
-    group.component.declared.leader != Leadership::None
-}
-
-fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
+pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
     let Some(leader) = group.acting_leader() else {
         return Waits("NoLeader", "nobody leads now".to_owned());
     };
@@ -201,6 +38,7 @@ fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> C
         }
         let message = format!("{leader} hands over to {to}");
         step.requests.push(Request {
+            id: None,
             member: leader,
             verb: Verb::Switchover,
             subject: Some(to.clone()),
@@ -254,7 +92,7 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
     })
 }
 
-fn recover_quorum(group: &Group<'_>, step: &mut Step) -> Course {
+pub(super) fn recover_quorum(group: &Group<'_>, step: &mut Step) -> Course {
     if group.record.lease_milliseconds.is_none() {
         let why = "this Database's engine keeps its own quorum, or it was made without elections";
         return Refused("NotSupported", why.to_owned());
@@ -288,6 +126,7 @@ fn recover_quorum(group: &Group<'_>, step: &mut Step) -> Course {
     let who = left.join(", ");
     if step.status.to.is_some() {
         let ask = |member: &&str| Request {
+            id: None,
             member: (*member).to_owned(),
             verb: Verb::Recover,
             subject: None,

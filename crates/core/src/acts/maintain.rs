@@ -1,0 +1,87 @@
+//! Tasks that an image offers (SPEC §5.5), on one member after the other.
+//!
+//! Invariant: whose turn it is stands in the Operation before that member is asked; its agent does one id once.
+
+use backlot_standard::changes::TaskPlace;
+use backlot_standard::operation::OperationState;
+use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::verb::Verb;
+use serde_json::{Map, json};
+
+use super::{Request, Step};
+use crate::change::{how_far, why_not_done};
+use crate::cluster::Group;
+use crate::course::Course::{self, Complete, Refused, Waits};
+
+/// `group` is that of the binding's component, `uid` the Operation's.
+pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step) -> Course {
+    let offered = &group.wanted.manifest.maintenance;
+    let Some(task) = offered.iter().find(|task| task.name == name) else {
+        let names: Vec<_> = offered.iter().map(|task| &*task.name).collect();
+        let names = if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.join(", ")
+        };
+        return Refused(
+            "NoSuchTask",
+            format!("spec.maintain.task: there is no {name}; this type has {names}"),
+        );
+    };
+    let mut members: Vec<_> = group
+        .record
+        .members
+        .iter()
+        .filter(|it| it.state == MemberState::Joined)
+        .map(|it| &it.name)
+        .collect();
+    let is_once = task.runs_on == TaskPlace::Leader;
+    members.sort_by_key(|member| group.is_leader(member) != is_once);
+    let status = &mut step.status;
+    if let Some(member) = status.to.clone().filter(|member| members.contains(&member)) {
+        let id = format!("maintain/{uid}/{member}");
+        let report = group.operation_report(&member, &id);
+        match report.map(|report| (report, report.state)) {
+            Some((_, OperationState::Done)) => status.done.extend(status.to.take()),
+            Some((report, OperationState::Failed)) => {
+                return Refused(
+                    "TaskFailed",
+                    format!("{name} on {member}: {}", why_not_done(report)),
+                );
+            }
+            Some((_, OperationState::Running)) | None => {
+                let message = format!(
+                    "{member} is at {name}{}; {} done",
+                    how_far(report),
+                    status.done.len()
+                );
+                step.requests.extend(report.is_none().then(|| Request {
+                    id: Some(id),
+                    member,
+                    verb: Verb::Maintain,
+                    subject: None,
+                    reason: Reason::Config,
+                    params: Map::from_iter([("task".to_owned(), json!(name))]),
+                }));
+                return Waits("Maintaining", message);
+            }
+        }
+    }
+    let mut open = members
+        .iter()
+        .filter(|member| !status.done.contains(member));
+    let next = open.next().filter(|_| !is_once || status.done.is_empty());
+    if next.is_none() && !status.done.is_empty() {
+        return Complete(format!("{name} was done on {}", status.done.join(", ")));
+    }
+    if let Some(sick) = members.iter().find(|member| !group.is_healthy(member)) {
+        return Waits("MemberUnhealthy", format!("{sick} must be healthy first"));
+    }
+    let is_able =
+        |member: &&&String| !group.is_changing() && group.image(member).has(Verb::Maintain);
+    let Some(next) = next.filter(is_able) else {
+        return Waits("MembersChange", "members change; they go first".to_owned());
+    };
+    status.to = Some((*next).clone());
+    Waits("Maintaining", format!("{next} is next"))
+}

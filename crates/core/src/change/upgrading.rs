@@ -1,0 +1,218 @@
+//! Upgrades to another release line: the record of how far back the way is open, and the last step. Members take the new
+//! image up as any other revision.
+//!
+//! Invariant: that the point of no return is passed is recorded before `upgrade-step` is asked for.
+
+use backlot_api::database::{GroupStatus, HeldPlan, MemberRecord, UpgradeRecord};
+use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, line};
+use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::verb::Verb;
+use serde_json::json;
+
+use super::{Progress, how_far, why_not_done};
+use crate::cluster::Group;
+use crate::plan::{Event, Plan};
+use crate::reason::{stuck, working};
+use crate::{gates, pods};
+
+/// When and why an upgrade cannot be taken back any more, in words.
+pub(crate) fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
+    let when = match range.point_of_no_return {
+        PointOfNoReturn::None => return None,
+        PointOfNoReturn::FirstMember => format!("when the first member runs {to}"),
+        PointOfNoReturn::LastMember => format!("when the last member runs {to}"),
+        PointOfNoReturn::UpgradeStep => format!("the last step, after all members run {to}"),
+    };
+    Some(format!("{when}: {}", range.why.trim_end_matches('.')))
+}
+
+/// The engine version of a member's pod, or of its record when it has none.
+fn version<'a>(group: &'a Group<'_>, member: &MemberRecord) -> Option<&'a str> {
+    let number = group.snapshot.objects.pod(&member.name).map(pods::revision);
+    let runs = group.revisions.iter().find(|it| Some(it.number) == number);
+    runs.or_else(|| group.revision_of(member))
+        .map(|it| &*it.version)
+}
+
+/// Begins the record of an upgrade with the revision that causes it, and notes when members have passed its point.
+pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut Plan) {
+    for (group, next) in groups
+        .iter()
+        .zip(next)
+        .filter(|(group, _)| group.record.founder.is_some())
+    {
+        let manifest = &group.wanted.manifest;
+        let peers = groups
+            .iter()
+            .filter(|peer| peer.engine_cluster() == group.engine_cluster());
+        let members =
+            peers.flat_map(|peer| peer.record.members.iter().map(move |member| (peer, member)));
+        let mut versions = members
+            .clone()
+            .filter_map(|(peer, member)| version(peer, member));
+        if let (None, Some(from)) = (
+            &next.upgrade,
+            versions.find(|it| line(it) != line(&manifest.version)),
+        ) {
+            let range = manifest.upgrade.from(from);
+            next.upgrade = Some(UpgradeRecord {
+                from: from.to_owned(),
+                to: manifest.version.clone(),
+                point_of_no_return: range.map_or(PointOfNoReturn::None, |it| it.point_of_no_return),
+                passed: false,
+                asked: None,
+            });
+            let message = format!(
+                "members go from {from} to {}, one at a time",
+                manifest.version
+            );
+            plan.events.push(Event {
+                reason: "Upgrading",
+                message,
+            });
+        }
+        let Some(upgrade) = next.upgrade.as_mut().filter(|it| !it.passed) else {
+            continue;
+        };
+        let is_new = |(peer, member): &(&Group<'_>, &MemberRecord)| {
+            version(peer, member).map(line) == Some(line(&upgrade.to))
+        };
+        let is_up = |it: (&Group<'_>, &MemberRecord)| is_new(&it) && it.0.is_running(&it.1.name);
+        // An engine that is down now may have been up; only the one whose turn it is has not yet.
+        let was_up = |it: (&Group<'_>, &MemberRecord)| {
+            is_up(it)
+                || is_new(&it)
+                    && it
+                        .0
+                        .record
+                        .changes
+                        .iter()
+                        .all(|change| change.member != it.1.name)
+        };
+        let mut members = members;
+        upgrade.passed = match upgrade.point_of_no_return {
+            PointOfNoReturn::None | PointOfNoReturn::UpgradeStep => false,
+            PointOfNoReturn::FirstMember => members.any(is_up),
+            PointOfNoReturn::LastMember => members.all(was_up),
+        };
+        plan.events.extend(upgrade.passed.then(|| passed(upgrade)));
+    }
+}
+
+fn passed(upgrade: &UpgradeRecord) -> Event {
+    Event {
+        reason: "PointOfNoReturnPassed",
+        message: format!("members cannot go back to {} any more", upgrade.from),
+    }
+}
+
+/// Ends an upgrade whose members all run what is wanted. Called only when no group has anything else to do.
+pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
+    let Some(upgrade) = group.record.upgrade.as_ref() else {
+        return Progress::Settled;
+    };
+    let to = &group.wanted.manifest.version;
+    let is_ready = |member: &&MemberRecord| {
+        member.state == MemberState::Joined && group.is_healthy(&member.name)
+    };
+    // With nothing else to do, a healthy member runs the wanted revision.
+    if let Some(sick) = group.cluster_members().find(|member| !is_ready(member)) {
+        plan.activities.push(working(
+            "Upgrading",
+            format!("the upgrade ends when {} is healthy", sick.name),
+        ));
+        return Progress::Busy;
+    }
+    let is_reverted = line(to) == line(&upgrade.from);
+    if !is_reverted
+        && upgrade.point_of_no_return == PointOfNoReturn::UpgradeStep
+        && !last_step(group, next, plan, upgrade)
+    {
+        return Progress::Busy;
+    }
+    next.upgrade = None;
+    let message = format!(
+        "all members run {to}{}",
+        if is_reverted { " again" } else { "" }
+    );
+    plan.events.push(Event {
+        reason: "UpgradeEnded",
+        message,
+    });
+    Progress::Settled
+}
+
+/// Whether `upgrade-step` is done.
+fn last_step(
+    group: &Group<'_>,
+    next: &mut GroupStatus,
+    plan: &mut Plan,
+    upgrade: &UpgradeRecord,
+) -> bool {
+    let (wanted, from) = (group.wanted, &upgrade.from);
+    let to = &wanted.manifest.version;
+    if !upgrade.passed {
+        let held = HeldPlan {
+            hash: gates::hash(&json!([wanted.cluster_uid, from, wanted.image])),
+            changes: vec![format!("the last step of the upgrade from {from}")],
+            point_of_no_return: wanted
+                .manifest
+                .upgrade
+                .from(from)
+                .and_then(|range| point_of_no_return(range, to)),
+        };
+        if let Some(why) = gates::why_held(group.snapshot, &wanted.policy, &held) {
+            plan.activities.push(why);
+            plan.held = Some(held);
+            return false;
+        }
+        plan.events.push(passed(upgrade));
+    }
+    let id = format!(
+        "upgrade-step/{}/{}/{}",
+        group.id_part(),
+        line(from),
+        line(to)
+    );
+    let asked = upgrade
+        .asked
+        .as_ref()
+        .filter(|asked| group.is_running(asked));
+    let report = asked.and_then(|asked| group.operation_report(asked, &id));
+    plan.activities.push(match report {
+        Some(report) if report.state == OperationState::Done => return true,
+        Some(report) if report.state == OperationState::Failed => {
+            stuck("UpgradeStepFailed", why_not_done(report))
+        }
+        other => working(
+            "Upgrading",
+            format!("the cluster takes up the formats of {to}{}", how_far(other)),
+        ),
+    });
+    if let Some(asked) = asked {
+        let mut operation = group.operation(
+            asked,
+            &id,
+            Act::Verb(Verb::UpgradeStep),
+            Reason::Upgrade,
+            asked,
+        );
+        operation
+            .request
+            .params
+            .insert("from".to_owned(), json!(from));
+        plan.operations.push(operation);
+    } else {
+        let first = group.record.members.first().map(|it| &it.name);
+        let asked = first
+            .and_then(|first| group.place(Verb::UpgradeStep, first))
+            .or(first.cloned());
+        next.upgrade = Some(UpgradeRecord {
+            passed: true,
+            asked,
+            ..upgrade.clone()
+        });
+    }
+    false
+}
