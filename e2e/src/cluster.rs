@@ -1,8 +1,11 @@
 //! The cluster under test, as `cargo xtask e2e` gives it by environment.
 
 use anyhow::{Context as _, Result, bail};
-use std::process::{Command, id};
+use std::io::Write as _;
+use std::process::{Command, Stdio, id};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
 
 use crate::kubectl::Kubectl;
 use crate::profile::Profile;
@@ -59,6 +62,37 @@ impl Scene {
     /// When it cannot be built or loaded.
     pub fn image(&self, name: &str) -> Result<String> {
         xtask(&["image", "load", name, "--cluster", &self.cluster])
+    }
+
+    /// Makes a class with two versions of a type, `old` and `new`, and answers its name. It goes with the namespace.
+    ///
+    /// # Errors
+    /// When an image cannot be built or loaded.
+    pub fn class_with_two_versions(&self, profile: &Profile) -> Result<String> {
+        let (class, own) = (&profile.class, &profile.offers.version);
+        let other = |version| self.image(&format!("{class}@{version}"));
+        let (old, new) = match &profile.upgrade {
+            Some([old, new]) if new == own => (other(old)?, self.image(class)?),
+            Some([_, new]) => (self.image(class)?, other(new)?),
+            None => (self.image(class)?, other(own)?),
+        };
+        let namespace = self
+            .kubectl
+            .get("namespace", &self.kubectl.namespace)?
+            .context("no namespace")?;
+        let (name, uid) = (
+            &namespace["metadata"]["name"],
+            &namespace["metadata"]["uid"],
+        );
+        let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": name, "uid": uid});
+        let name = format!("{class}-{}", self.kubectl.namespace);
+        let object = json!({
+            "apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseClass",
+            "metadata": {"name": name, "ownerReferences": [owner]},
+            "spec": {"versions": [{"version": "old", "image": old, "deprecated": true}, {"version": "new", "image": new}]},
+        });
+        self.kubectl.apply(&object.to_string())?;
+        Ok(name)
     }
 
     /// Ends everything on a node at once and cuts its network, as a power cut would.
@@ -121,22 +155,44 @@ impl Scene {
 
 /// Runs a developer command.
 fn xtask(arguments: &[&str]) -> Result<String> {
-    run("xtask", arguments)
+    run("xtask", arguments, "")
 }
 
 /// Runs the command line on the cluster under test, and answers what it prints.
 pub fn backlot(arguments: &[&str]) -> Result<String> {
-    run("backlot", arguments)
+    backlot_with(arguments, "")
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<String> {
+/// The same with this on standard input. An error tells the exit code, and all that was printed.
+pub fn backlot_with(arguments: &[&str], input: &str) -> Result<String> {
+    run("backlot", arguments, input)
+}
+
+fn run(program: &str, arguments: &[&str], input: &str) -> Result<String> {
     let xtask = std::env::var_os(XTASK)
         .with_context(|| format!("{XTASK} is not set; run `cargo xtask e2e`"))?;
     let path = std::path::Path::new(&xtask).with_file_name(program);
-    let output = Command::new(path).args(arguments).output()?;
+    let mut command = Command::new(path);
+    command
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    child
+        .stdin
+        .take()
+        .context("no input")?
+        .write_all(input.as_bytes())?;
+    let output = child.wait_with_output()?;
     if !output.status.success() {
-        let error = String::from_utf8_lossy(&output.stderr);
-        bail!("{program} {}: {}", arguments.join(" "), error.trim());
+        let said = [output.stdout, output.stderr].concat();
+        bail!(
+            "{program} {}: {}: {}",
+            arguments.join(" "),
+            output.status,
+            String::from_utf8_lossy(&said).trim()
+        );
     }
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }

@@ -48,6 +48,8 @@ pub struct Database {
     pub name: String,
     /// Its type.
     pub profile: Profile,
+    /// The application's pause between two writes.
+    pub pause: Duration,
     /// Name of the application's pod.
     client: String,
     /// Name of the Secret that it has.
@@ -61,6 +63,7 @@ impl Database {
             kubectl: kubectl.clone(),
             name: name.to_owned(),
             profile: profile.clone(),
+            pause: Duration::from_millis(20),
             client: format!("client-{name}"),
             binding: format!("{name}-binding"),
         }
@@ -326,6 +329,7 @@ impl Database {
     /// Has the application write one record after the other, from `first` on, until it is stopped. Each is
     /// tried until it is confirmed.
     pub fn start_writing(&self, first: u32) -> Result<()> {
+        let pause = self.pause.as_secs_f32();
         let script = format!(
             "cat >/tmp/client; rm -f /tmp/stop; : >/tmp/written; echo 'record={first}
             while [ ! -e /tmp/stop ]; do
@@ -333,7 +337,7 @@ impl Database {
                     echo $(date +%s%3N) $record >>/tmp/written
                     record=$((record + 1))
                 fi
-                sleep 0.02
+                sleep {pause}
             done' >/tmp/writer; setsid flock /tmp/writing sh /tmp/writer >/dev/null 2>&1 &"
         );
         let name = &self.client;

@@ -6,5 +6,6 @@ pub mod cluster;
 pub mod database;
 pub mod faults;
 pub mod kubectl;
+pub mod load;
 pub mod profile;
 pub mod store;

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::Manifest;
 use serde::Deserialize;
@@ -51,9 +52,9 @@ pub struct Profile {
     /// What `backlot connect` gives the engine's shell on standard input, and a part of the answer, once record 1 is written.
     #[serde(default)]
     pub shell: Option<[String; 2]>,
-    /// The image's manifest.
+    /// What the image's manifest says of changes.
     #[serde(skip)]
-    pub manifest: Option<Manifest>,
+    pub offers: Offers,
     /// How its data is backed up, by the image's manifest.
     #[serde(skip)]
     pub backup: Option<backlot_standard::backup::Backup>,
@@ -68,6 +69,19 @@ pub struct Profile {
     /// manifest.
     #[serde(skip)]
     pub restart: Option<(String, String)>,
+}
+
+/// What a manifest says of changes.
+#[derive(Clone, Debug, Default)]
+pub struct Offers {
+    /// The engine's version.
+    pub version: String,
+    /// From where it is upgraded.
+    pub upgrade: Upgrade,
+    /// What it takes more of while it runs.
+    pub resize: Vec<Resource>,
+    /// Its maintenance.
+    pub tasks: Vec<Task>,
 }
 
 /// A setting that is refused.
@@ -124,8 +138,13 @@ impl Profile {
             class: class.to_owned(),
             live,
             restart,
-            backup: manifest.backup.clone(),
-            manifest: Some(manifest),
+            backup: manifest.backup,
+            offers: Offers {
+                version: manifest.version,
+                upgrade: manifest.upgrade,
+                resize: manifest.resize,
+                tasks: manifest.maintenance,
+            },
             ..profile
         })
     }

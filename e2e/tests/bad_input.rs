@@ -48,11 +48,11 @@ fn a_bad_edit_is_refused_and_reverting_recovers() -> Result<()> {
         database.edit(&json!({"resources": {"memory": profile.memory}}))?;
         refused(
             &database,
-            &json!({"storage": {"size": "400Mi"}}),
-            "StorageChangeRefused",
-            "volumes never shrink",
+            &json!({"changes": {"window": {"schedule": "sundays", "duration": "1h"}}}),
+            "ChangePolicyRefused",
+            "five fields",
         )?;
-        database.edit(&json!({"storage": {"size": "512Mi"}}))?;
+        database.edit(&json!({"changes": null}))?;
         database.wait_ready(profile.members)?;
         ensure!(
             pods(&scene, &database)? == before,

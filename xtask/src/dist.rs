@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::process::capture;
@@ -35,10 +36,52 @@ pub fn run() -> Result<()> {
         let digest = Sha256::digest(fs::read(folder.join(file))?);
         Ok(format!("{digest:x}  {file}\n"))
     };
-    let sums = sum(&name)? + &sum(&parts)?;
+    let archive = format!("{name}.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.args(["--owner=0", "--group=0", "-czf"])
+        .arg(folder.join(&archive));
+    capture(
+        tar.arg("-C")
+            .arg(&folder)
+            .arg(&name)
+            .arg("-C")
+            .arg(store.checkout())
+            .arg("LICENSE"),
+    )?;
+    let plugin = krew_manifest(&name, &sum(&archive)?[..64]);
+    fs::write(
+        folder.join("backlot.yaml"),
+        serde_json::to_string_pretty(&plugin)?,
+    )?;
+    let sums = sum(&name)? + &sum(&parts)? + &sum(&archive)?;
     fs::write(folder.join("SHA256SUMS"), &sums)?;
     print!("{}\n{sums}", folder.display());
     Ok(())
+}
+
+/// What Krew needs to install the archive of the program `name`, whose digest this is.
+fn krew_manifest(name: &str, sha256: &str) -> Value {
+    let home = env!("CARGO_PKG_REPOSITORY");
+    let arch = if std::env::consts::ARCH == "aarch64" {
+        "arm64"
+    } else {
+        "amd64"
+    };
+    json!({
+        "apiVersion": "krew.googlecontainertools.github.com/v1alpha2", "kind": "Plugin", "metadata": {"name": "backlot"},
+        "spec": {
+            "version": format!("v{VERSION}"),
+            "homepage": home,
+            "shortDescription": "Plan, change and look at databases",
+            "description": "The command line of Backlot, one operator for every database.",
+            "platforms": [{
+                "selector": {"matchLabels": {"os": "linux", "arch": arch}},
+                "uri": format!("{home}/releases/download/v{VERSION}/{name}.tar.gz"),
+                "sha256": sha256,
+                "bin": name,
+            }],
+        },
+    })
 }
 
 /// Every crate that is compiled in, in the words of `CycloneDX` 1.5.

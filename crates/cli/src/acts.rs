@@ -1,14 +1,16 @@
-//! `restart`, `switchover`, `stop`, `start` and `wait`: each writes what a person could, and tells what comes of it.
+//! Operations, `cancel`, `stop`, `start` and `wait`: each writes what a person could, and tells what comes of it.
+
+use std::cmp::Reverse;
 
 use anyhow::{Result, anyhow, ensure};
-use backlot_api::{Database, Operation};
+use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
 use backlot_core::stopping::is_stopped;
-use kube::Client;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::cluster::{LOOK, Named, News, find};
+use crate::cluster::{Held, LOOK, Named, News, find};
 
 /// Creates an Operation with this act, and waits for its end.
 pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()> {
@@ -19,6 +21,32 @@ pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()>
             it.status.unwrap_or_default().conditions
         })
         .await
+}
+
+/// Cancels the Database's Operations that are not over, or the one with this name.
+pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Result<()> {
+    let api = named.api::<Operation>(&client);
+    let mut open = api.list(&ListParams::default()).await?.items;
+    let only = only
+        .as_deref()
+        .map(|it| it.rsplit('/').next().unwrap_or(it));
+    open.retain(|it| {
+        it.spec.database == named.database && !it.is_over() && it.spec.restore.is_none()
+    });
+    open.retain(|it| only.is_none_or(|name| it.name_any() == name));
+    ensure!(
+        !open.is_empty(),
+        "{} has no such Operation that could be cancelled",
+        named.database
+    );
+    // The last first, so that none gets its turn meanwhile.
+    open.sort_by_key(|it| Reverse(it.creation_timestamp()));
+    for name in open.iter().map(ResourceExt::name_any) {
+        let patch = Patch::Merge(json!({"spec": {"cancel": true}}));
+        api.patch(&name, &PatchParams::default(), &patch).await?;
+        println!("operation/{name} cancelled; what a member is at goes on to its end");
+    }
+    Ok(())
 }
 
 /// Sets `spec.stopped`, and waits until it holds.
@@ -46,9 +74,23 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
         );
         let status = database.status.as_ref();
         let judged = status.filter(|it| it.observed_generation == database.metadata.generation);
-        if let Some(summary) = judged.and_then(|it| it.summary.clone()) {
+        if let Some((status, summary)) = judged.and_then(|it| Some((it, it.summary.clone()?))) {
             let is_done = is_done(&database)?;
+            // An approval changes no generation.
+            let approved = database.annotations().get(labels::APPROVED);
+            let waits = find(&status.conditions, "Progressing")
+                .filter(|it| status.plan.is_some() && it.status == "False");
+            let is_stale = waits.is_some_and(|it| it.reason == "AwaitsApproval")
+                && approved == status.plan.as_ref().map(|it| &it.hash);
+            if is_stale && !stopped {
+                tokio::time::sleep(LOOK).await;
+                continue;
+            }
             news.tell(summary);
+            ensure!(
+                stopped || waits.is_none_or(|it| !it.reason.starts_with("Awaits")),
+                Held
+            );
             if is_done {
                 return Ok(());
             }

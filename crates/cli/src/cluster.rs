@@ -5,20 +5,36 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use backlot_api::Database;
+use backlot_api::{Database, labels};
 use clap::Args;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::api::PostParams;
+use kube::api::{ListParams, PostParams};
 use kube::config::KubeConfigOptions;
 use kube::{Api, Client, Config, Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::kubectl::Kubectl;
+
 /// Pause between two looks.
 pub const LOOK: Duration = Duration::from_secs(1);
 /// Exit code when `--timeout` has passed.
 const LATE: u8 = 3;
+/// Exit code of [`Held`].
+const HELD: u8 = 4;
+
+/// Nothing is wrong, but a plan waits for an approval or a backup.
+#[derive(Debug)]
+pub struct Held;
+
+impl std::fmt::Display for Held {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.write_str("the plan waits for you")
+    }
+}
+
+impl std::error::Error for Held {}
 
 /// Where the cluster is, and how long a command may take.
 #[derive(Args, Debug)]
@@ -32,17 +48,18 @@ pub struct Way {
 }
 
 /// A Database.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub struct Named {
     /// Name of the Database; `db/` may stand before it.
     #[arg(value_parser = without_kind)]
     pub database: String,
     /// Its namespace; that of your context when absent.
     #[arg(long, short)]
-    namespace: Option<String>,
+    pub namespace: Option<String>,
 }
 
-fn without_kind(text: &str) -> Result<String> {
+/// The name in `db/NAME` or `NAME`.
+pub fn without_kind(text: &str) -> Result<String> {
     match text.split_once('/') {
         None => Ok(text.to_owned()),
         Some(("db" | "database" | "database.backlot.dev", name)) => Ok(name.to_owned()),
@@ -51,17 +68,22 @@ fn without_kind(text: &str) -> Result<String> {
 }
 
 impl Way {
-    /// Does something with the cluster. Exit code 0: done. 1: it failed. 3: it takes too long.
-    pub fn run<F: Future<Output = Result<()>>>(self, work: impl FnOnce(Client) -> F) -> ExitCode {
+    /// Does something with the cluster. Exit code 0: done. 1: it failed. 3: it takes too long. 4: [`Held`].
+    pub fn run<F: Future<Output = Result<()>>>(
+        self,
+        work: impl FnOnce(Client, Kubectl) -> F,
+    ) -> ExitCode {
         let limit = self
             .timeout
             .map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs);
-        let all = async { work(self.client().await?).await };
+        let context = self.context.clone();
+        let all = async { work(self.client().await?, Kubectl { context }).await };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build();
         let done = runtime.map(|it| it.block_on(async { tokio::time::timeout(limit, all).await }));
         match done.unwrap_or_else(|error| Ok(Err(error.into()))) {
             Ok(Ok(())) => ExitCode::SUCCESS,
+            Ok(Err(error)) if error.is::<Held>() => ExitCode::from(HELD),
             Ok(Err(error)) => {
                 match error.downcast_ref() {
                     Some(kube::Error::Api(status)) => eprintln!("error: {}", status.message),
@@ -107,6 +129,18 @@ impl Named {
         Ok(self.api::<Database>(client).get(&self.database).await?)
     }
 
+    /// Objects of a kind that belong to the Database's cluster.
+    pub async fn own<K>(&self, client: &Client, database: &Database) -> Result<Vec<K>>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+            + Clone
+            + Debug
+            + DeserializeOwned,
+    {
+        let own = ListParams::default().labels(&selector(database));
+        Ok(self.api::<K>(client).list(&own).await?.items)
+    }
+
     /// Creates a Backup or an Operation for it under a new name, and tells what becomes of that until it is over.
     pub async fn order<K>(
         &self,
@@ -144,6 +178,15 @@ impl Named {
             tokio::time::sleep(LOOK).await;
         }
     }
+}
+
+/// Selects what belongs to a Database's cluster.
+pub fn selector(database: &Database) -> String {
+    let uid = database
+        .status
+        .as_ref()
+        .and_then(|it| it.cluster_uid.as_deref());
+    format!("{}={}", labels::CLUSTER_UID, uid.unwrap_or("none"))
 }
 
 /// The condition of this type.

@@ -1,16 +1,18 @@
 //! `backlot explain`: the settings of a type, from its manifest.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use backlot_api::{DatabaseClass, DatabaseImage};
 use backlot_core::class::image_name_of;
+use backlot_core::preview::point_of_no_return;
 use backlot_core::quantity::show_bytes;
 use backlot_standard::config::{Setting, SettingType};
+use backlot_standard::manifest::Manifest;
 use clap::Args;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::table::{table, word};
+use crate::table::{Output, table, word};
 
 /// Arguments of `backlot explain`.
 #[derive(Args, Debug)]
@@ -19,9 +21,11 @@ pub struct Question {
     class: String,
     /// Only settings with this in their name.
     part: Option<String>,
-    /// Version of the class; the newest when absent.
+    /// Version of the class; its default when absent.
     #[arg(long)]
     version: Option<String>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// Prints them.
@@ -41,7 +45,10 @@ pub async fn print(client: Client, question: Question) -> Result<()> {
             )
         })?;
     let offered: Vec<_> = class.spec.versions.iter().map(|it| &*it.version).collect();
-    let version = question.version.as_deref().or(offered.last().copied());
+    let version = question
+        .version
+        .as_deref()
+        .or(class.spec.default_version().map(|it| &*it.version));
     let mut inspected = class.status.iter().flat_map(|status| &status.versions);
     let image = inspected
         .find(|it| Some(&*it.version) == version)
@@ -51,19 +58,43 @@ pub async fn print(client: Client, question: Question) -> Result<()> {
         format!("--version: {name} has {offered}; kubectl get databaseclass {name} says which can be used")
     })?;
     let image = Api::<DatabaseImage>::all(client).get(&image).await?;
-    let part = question.part.unwrap_or_default();
-    let mut settings = image
-        .spec
-        .manifest
-        .config
+    let manifest = &image.spec.manifest;
+    let mut settings = manifest.config.clone();
+    if let Some(part) = &question.part {
+        settings.retain(|key, _| key.contains(part));
+        ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
+    }
+    let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance});
+    let more = if question.part.is_none() {
+        changes(manifest)
+    } else {
+        String::new()
+    };
+    question
+        .output
+        .print(&data, |_| text(settings.iter()) + &more)
+}
+
+/// What the type offers beside settings.
+fn changes(manifest: &Manifest) -> String {
+    let resize = manifest
+        .resize
         .iter()
-        .filter(|(key, _)| key.contains(&part))
-        .peekable();
-    settings
-        .peek()
-        .with_context(|| format!("no setting has `{part}` in its name"))?;
-    print!("{}", text(settings));
-    Ok(())
+        .map(|it| format!("More {} needs no restart.", word(&json!(it))));
+    let ranges = manifest.upgrade.ranges.iter().map(|range| {
+        let point = point_of_no_return(range, &manifest.version).unwrap_or("none".to_owned());
+        format!("Upgrade from {}. Point of no return: {point}.", range.from)
+    });
+    let tasks = manifest
+        .maintenance
+        .iter()
+        .map(|it| format!("Task {}: {}.", it.name, it.description));
+    let lines: Vec<_> = resize.chain(ranges).chain(tasks).collect();
+    if lines.is_empty() {
+        String::new()
+    } else {
+        format!("\n{}\n", lines.join("\n"))
+    }
 }
 
 fn text<'a>(settings: impl Iterator<Item = (&'a String, &'a Setting)>) -> String {

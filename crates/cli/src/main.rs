@@ -5,19 +5,27 @@ mod agent;
 mod backups;
 mod cluster;
 mod conform;
+mod connect;
 mod explain;
+mod kubectl;
+mod look;
 mod manifest;
 mod new_type;
+mod plan;
 mod status;
 mod table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
-use serde_json::json;
+use anyhow::Result;
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap_complete::Shell;
+use kube::Client;
+use serde_json::{Value, json};
 
 use crate::cluster::{Named, Way};
+use crate::kubectl::Kubectl;
 
 /// One Kubernetes operator for every database.
 #[derive(Parser)]
@@ -36,10 +44,41 @@ struct On<T: Args> {
     way: Way,
 }
 
+impl<T: Args> On<T> {
+    fn run<F: Future<Output = Result<()>>>(self, work: impl FnOnce(Client, T) -> F) -> ExitCode {
+        self.run_with(|client, _, what| work(client, what))
+    }
+
+    fn run_with<F: Future<Output = Result<()>>>(
+        self,
+        work: impl FnOnce(Client, Kubectl, T) -> F,
+    ) -> ExitCode {
+        self.way
+            .run(|client, kubectl| work(client, kubectl, self.what))
+    }
+}
+
+impl On<Named> {
+    fn operate(self, act: Value) -> ExitCode {
+        self.run(|client, named| acts::operate(client, named, act))
+    }
+}
+
 #[derive(Subcommand)]
 enum Command {
     /// Show a Database: its members, what goes on, and what it waits for.
-    Status(On<Named>),
+    Status(On<look::Look>),
+    /// Show what an edit will do, before it is made: who restarts or moves, in which order, and what is refused.
+    Plan(On<plan::Question>),
+    /// Show the plan, then apply the file unless it would be refused.
+    Apply(On<plan::Edit>),
+    /// Let a plan begin that waits for a person, and wait for its end.
+    Approve {
+        #[command(flatten)]
+        on: On<Named>,
+        /// Its hash, as plan and status show it.
+        hash: String,
+    },
     /// List the settings of a type: values, defaults, and whether members restart for them.
     Explain(On<explain::Question>),
     /// Wait until a Database is as its spec says: ready with nothing in progress, or stopped.
@@ -53,6 +92,40 @@ enum Command {
         /// Who is to lead; the follower with the most data when absent.
         #[arg(long)]
         to: Option<String>,
+    },
+    /// Have a new member with new volumes take the place of one.
+    Rebuild {
+        #[command(flatten)]
+        on: On<Named>,
+        /// The member, e.g. orders-1.
+        member: String,
+    },
+    /// Run a task of the type, as explain lists them.
+    Maintain {
+        #[command(flatten)]
+        on: On<Named>,
+        /// Name of the task.
+        task: String,
+    },
+    /// Begin nothing more for a Database's Operations.
+    Cancel {
+        #[command(flatten)]
+        on: On<Named>,
+        /// Only this one.
+        operation: Option<String>,
+    },
+    /// Open the engine's own shell, as the application, in a pod that goes with it.
+    Connect(On<connect::Wish>),
+    /// Print the logs of all members, or of one.
+    Logs(On<look::Logs>),
+    /// Print what has happened to a Database and its members.
+    Events(On<look::Look>),
+    /// Show what members use of CPU, memory and volumes.
+    Top(On<look::Look>),
+    /// Print a script that completes commands and options in a shell.
+    Completion {
+        /// The shell.
+        shell: Shell,
     },
     /// Stop all members. Volumes and credentials stay.
     Stop(On<Named>),
@@ -111,18 +184,33 @@ fn main() -> ExitCode {
             }
         },
         Command::Conform(arguments) => conform::run(&arguments),
-        Command::Backup(On { what, way }) => way.run(|it| backups::order(it, what)),
-        Command::Backups(On { what, way }) => way.run(|it| backups::list(it, what)),
-        Command::Status(On { what, way }) => way.run(|it| status::print(it, what)),
-        Command::Explain(On { what, way }) => way.run(|it| explain::print(it, what)),
-        Command::Wait(On { what, way }) => way.run(|it| acts::wait(it, what)),
-        Command::Restart(On { what, way }) => {
-            way.run(|it| acts::operate(it, what, json!({"restart": {}})))
+        Command::Backup(on) => on.run(backups::order),
+        Command::Backups(on) => on.run(backups::list),
+        Command::Completion { shell } => {
+            clap_complete::generate(
+                shell,
+                &mut Arguments::command(),
+                "backlot",
+                &mut std::io::stdout(),
+            );
+            ExitCode::SUCCESS
         }
-        Command::Switchover { on, to } => on
-            .way
-            .run(|it| acts::operate(it, on.what, json!({"switchover": {"to": to}}))),
-        Command::Stop(On { what, way }) => way.run(|it| acts::set_stopped(it, what, true)),
-        Command::Start(On { what, way }) => way.run(|it| acts::set_stopped(it, what, false)),
+        Command::Status(on) => on.run_with(status::print),
+        Command::Plan(on) => on.run_with(plan::print),
+        Command::Apply(on) => on.run_with(plan::apply),
+        Command::Connect(on) => on.run_with(connect::connect),
+        Command::Logs(on) => on.run_with(look::logs),
+        Command::Top(on) => on.run_with(look::top),
+        Command::Events(on) => on.run(look::events),
+        Command::Approve { on, hash } => on.run(|it, named| plan::approve(it, named, hash)),
+        Command::Cancel { on, operation } => on.run(|it, named| acts::cancel(it, named, operation)),
+        Command::Rebuild { on, member } => on.operate(json!({"rebuild": {"member": member}})),
+        Command::Maintain { on, task } => on.operate(json!({"maintain": {"task": task}})),
+        Command::Explain(on) => on.run(explain::print),
+        Command::Wait(on) => on.run(acts::wait),
+        Command::Restart(on) => on.operate(json!({"restart": {}})),
+        Command::Switchover { on, to } => on.operate(json!({"switchover": {"to": to}})),
+        Command::Stop(on) => on.run(|it, named| acts::set_stopped(it, named, true)),
+        Command::Start(on) => on.run(|it, named| acts::set_stopped(it, named, false)),
     }
 }

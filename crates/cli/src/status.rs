@@ -4,38 +4,54 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
-use backlot_api::{Database, labels};
+use backlot_api::{Database, Operation};
 use backlot_core::quantity::show_bytes;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
+use serde::Serialize;
 use serde_json::json;
 
-use crate::cluster::{Named, find};
+use crate::cluster::find;
+use crate::kubectl::{Inspections, Kubectl};
+use crate::look::Look;
 use crate::table::{table, word};
 
-/// Prints it.
-pub async fn print(client: Client, named: Named) -> Result<()> {
-    let database = named.get(&client).await?;
-    let uid = database
-        .status
-        .as_ref()
-        .and_then(|it| it.cluster_uid.as_deref());
-    let own = ListParams::default().labels(&format!(
-        "{}={}",
-        labels::CLUSTER_UID,
-        uid.unwrap_or("none")
-    ));
-    let pods = named.api::<Pod>(&client).list(&own).await?;
-    let claims = named
-        .api::<PersistentVolumeClaim>(&client)
-        .list(&own)
-        .await?;
-    print!("{}", text(&database, &pods.items, &claims.items));
-    Ok(())
+/// All that is shown.
+#[derive(Serialize)]
+struct Seen {
+    database: Database,
+    members: Inspections,
+    /// Those that are not over.
+    operations: Vec<Operation>,
+    #[serde(skip)]
+    pods: Vec<Pod>,
+    #[serde(skip)]
+    claims: Vec<PersistentVolumeClaim>,
 }
 
-fn text(database: &Database, pods: &[Pod], claims: &[PersistentVolumeClaim]) -> String {
+/// Prints it.
+pub async fn print(client: Client, kubectl: Kubectl, Look { named, output }: Look) -> Result<()> {
+    let database = named.get(&client).await?;
+    let pods = named.own(&client, &database).await?;
+    let mut operations = named
+        .api::<Operation>(&client)
+        .list(&ListParams::default())
+        .await?
+        .items;
+    operations.retain(|it| it.spec.database == named.database && !it.is_over());
+    let seen = Seen {
+        members: kubectl.inspect(&pods).await,
+        claims: named.own(&client, &database).await?,
+        database,
+        operations,
+        pods,
+    };
+    output.print(&seen, |wide| text(&seen, wide))
+}
+
+fn text(seen: &Seen, wide: bool) -> String {
+    let database = &seen.database;
     let status = database.status.clone().unwrap_or_default();
     let (name, version) = (database.name_any(), status.version.unwrap_or_default());
     let summary = status
@@ -46,29 +62,56 @@ fn text(database: &Database, pods: &[Pod], claims: &[PersistentVolumeClaim]) -> 
     if status.observed_generation < database.metadata.generation {
         text += "The last edit was not looked at yet; what follows is of before.\n";
     }
-    let members = status
-        .groups
-        .iter()
-        .flat_map(|group| group.members.iter().map(move |it| (group, it)));
-    let rows =
-        members.map(|(group, member)| row(group, member, status.leader.as_ref(), (pods, claims)));
+    let rows = status.groups.iter().flat_map(|group| {
+        let members = group.members.iter().enumerate();
+        members.map(|(index, member)| row(seen, group, member, index == 0, status.leader.as_ref()))
+    });
+    let more = |head| if wide { head } else { "" };
     let head = [
-        "MEMBER",
         "COMPONENT",
-        "STATE",
+        "MEMBER",
+        "ROLE",
         "READY",
+        "BEHIND",
         "VERSION",
         "MEMORY",
+        more("CPU"),
         "VOLUME",
+        more("STORAGECLASS"),
         "ZONE",
         "NODE",
     ];
     let _ = writeln!(text, "\n{}", table(head, rows));
+    let change = status.last_leader.and_then(|it| {
+        Some(format!(
+            "Last change of leader: {} → {} at {:.0}",
+            it.after?, it.member, it.since.0
+        ))
+    });
+    let backup = status
+        .backup
+        .and_then(|it| Some(format!("Last backup: {:.0}", it.last_backup?.0)));
+    let operations = seen.operations.iter().map(|it| {
+        let said = it
+            .status
+            .as_ref()
+            .and_then(|it| find(&it.conditions, "Complete"));
+        format!(
+            "operation/{}: {}",
+            it.name_any(),
+            said.map_or("not seen yet", |it| &it.message)
+        )
+    });
+    let lines: Vec<_> = operations.chain(change).chain(backup).collect();
+    if !lines.is_empty() {
+        let _ = writeln!(text, "{}\n", lines.join("\n"));
+    }
     let kinds = [
         "Ready",
         "Available",
         "Progressing",
         "Degraded",
+        "UpToDate",
         "Protected",
         "Restored",
     ];
@@ -87,13 +130,23 @@ fn text(database: &Database, pods: &[Pod], claims: &[PersistentVolumeClaim]) -> 
     text + &table(["CONDITION", "IS", "SINCE", "WHY"], rows)
 }
 
+/// How far a member's data is behind the leader's, in the engine's own unit. Each was measured within its last poll.
+fn behind(members: &Inspections, name: &str, leader: &str) -> Option<u64> {
+    let position = |name: &str| members.get(name)?.status.role.as_ref()?.position.as_ref();
+    let (own, leaders) = position(name).zip(position(leader))?;
+    (name != leader && own.history == leaders.history)
+        .then(|| leaders.offset.saturating_sub(own.offset))
+}
+
 fn row(
+    seen: &Seen,
     group: &GroupStatus,
     member: &MemberRecord,
+    is_first: bool,
     leader: Option<&String>,
-    (pods, claims): (&[Pod], &[PersistentVolumeClaim]),
-) -> [String; 9] {
-    let pod = pods.iter().find(|pod| pod.name_any() == member.name);
+) -> [String; 12] {
+    let (name, inspection) = (&member.name, seen.members.get(&member.name));
+    let pod = seen.pods.iter().find(|pod| pod.name_any() == *name);
     let mut conditions = pod
         .iter()
         .filter_map(|pod| pod.status.as_ref()?.conditions.as_ref())
@@ -105,37 +158,43 @@ fn row(
         Some(_) if is_ready => "yes",
         Some(_) => "no",
     };
-    let state = if leader == Some(&member.name) {
-        "leader".to_owned()
-    } else {
-        word(&json!(member.state))
+    let role = match (
+        word(&json!(member.state)),
+        inspection.and_then(|it| it.status.role.as_ref()),
+    ) {
+        (state, _) if state != "joined" => state,
+        (_, Some(role)) => word(&json!(role.role)),
+        _ if leader == Some(name) => "leader".to_owned(),
+        (state, None) => state,
     };
     // A record is ahead of its pod while that is replaced.
-    let runs = pod.and_then(|pod| pod.labels().get(labels::REVISION)?.parse().ok());
-    let revision = group
-        .revisions
-        .iter()
-        .find(|it| it.number == runs.unwrap_or(member.revision));
-    let claim = claims.iter().find(|claim| claim.name_any() == member.name);
-    let size = claim.and_then(|it| {
-        Some(
-            it.status
-                .as_ref()?
-                .capacity
-                .as_ref()?
-                .get("storage")?
-                .0
-                .clone(),
-        )
-    });
+    let runs = pod.map_or(member.revision, backlot_core::pods::revision);
+    let revision = group.revisions.iter().find(|it| it.number == runs);
+    let claim = seen.claims.iter().find(|claim| claim.name_any() == *name);
+    let size = claim.and_then(|it| it.status.as_ref()?.capacity.as_ref()?.get("storage"));
+    let used = inspection.and_then(|it| (it.used_bytes * 100).checked_div(it.volume_bytes));
+    let used = used
+        .map(|percent| format!(", {percent} % used"))
+        .unwrap_or_default();
     [
-        Some(member.name.clone()),
-        Some(group.component.clone()),
-        Some(state),
+        Some(if is_first {
+            group.component.clone()
+        } else {
+            String::new()
+        }),
+        Some(name.clone()),
+        Some(role),
         Some(ready.to_owned()),
+        leader
+            .and_then(|leader| behind(&seen.members, name, leader))
+            .map(|it| it.to_string()),
         revision.map(|it| it.version.clone()),
         revision.map(|it| show_bytes(it.memory_bytes)),
-        size,
+        revision
+            .filter(|it| it.cpu_millis > 0)
+            .map(|it| format!("{}m", it.cpu_millis)),
+        size.map(|size| format!("{}{used}", size.0)),
+        claim.and_then(|it| it.spec.as_ref()?.storage_class_name.clone()),
         member.zone.clone(),
         pod.and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
     ]
@@ -144,9 +203,11 @@ fn row(
 
 #[cfg(test)]
 mod tests {
+    use backlot_api::labels;
     use serde_json::from_value;
 
     use super::*;
+    use crate::look::tests::inspection;
 
     #[test]
     fn it_looks_like_this() {
@@ -155,7 +216,8 @@ mod tests {
         let database = json!({
             "metadata": {"name": "cart", "generation": 2}, "spec": {"class": "acme"},
             "status": {
-                "observedGeneration": 2, "version": "1.0", "leader": "cart-0", "summary": "Updating: cart-1 gets a new pod",
+                "observedGeneration": 2, "version": "1.0", "leader": "cart-0",
+                "lastLeader": {"member": "cart-0", "after": "cart-1", "since": "2026-01-01T00:00:00Z"}, "summary": "Updating: cart-1 gets a new pod",
                 "groups": [{"component": "data", "revisions": revisions, "members": [member("cart-0"), member("cart-1")]}],
                 "conditions": [{"type": "Ready", "status": "False", "reason": "Updating", "message": "1 of 2", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
             },
@@ -166,15 +228,27 @@ mod tests {
         }]);
         let claims =
             json!([{"metadata": {"name": "cart-0"}, "status": {"capacity": {"storage": "20Gi"}}}]);
-        let (pods, claims): (Vec<_>, Vec<_>) =
-            (from_value(pods).unwrap(), from_value(claims).unwrap());
+        let members = [
+            ("cart-0", inspection("leader", 90)),
+            ("cart-1", inspection("follower", 50)),
+        ];
+        let seen = Seen {
+            database: from_value(database).unwrap(),
+            members: members.map(|(name, it)| (name.to_owned(), it)).into(),
+            operations: vec![],
+            pods: from_value(pods).unwrap(),
+            claims: from_value(claims).unwrap(),
+        };
+        assert!(text(&seen, true).contains("MEMORY   CPU   VOLUME            STORAGECLASS   ZONE"));
         assert_eq!(
-            text(&from_value(database).unwrap(), &pods, &claims),
+            text(&seen, false),
             "cart   acme 1.0   Updating: cart-1 gets a new pod
 
-MEMBER   COMPONENT   STATE    READY    VERSION   MEMORY   VOLUME   ZONE   NODE
-cart-0   data        leader   yes      1.0       1Gi      20Gi     a      n1
-cart-1   data        joined   no pod   1.1       1Gi      -        a      -
+COMPONENT   MEMBER   ROLE       READY    BEHIND   VERSION   MEMORY   VOLUME            ZONE   NODE
+data        cart-0   leader     yes      -        1.0       1Gi      20Gi, 25 % used   a      n1
+            cart-1   follower   no pod   40       1.1       1Gi      -                 a      -
+
+Last change of leader: cart-1 → cart-0 at 2026-01-01T00:00:00Z
 
 CONDITION   IS      SINCE                  WHY
 Ready       False   2026-01-01T00:00:00Z   Updating: 1 of 2

@@ -11,6 +11,7 @@ use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde::Serialize;
 
+pub use crate::change::point_of_no_return;
 use crate::change::{self, Misplacement};
 use crate::cluster::Group;
 use crate::groups::groups;
@@ -101,7 +102,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wan
         .map(|it| &it.manifest.version)
         .filter(|from| line(from) != line(to));
     if let Some(range) = from.and_then(|from| wanted.manifest.upgrade.from(from)) {
-        preview.point_of_no_return = change::point_of_no_return(range, to);
+        preview.point_of_no_return = point_of_no_return(range, to);
         // The last step has an approval of its own.
         preview.is_grave = matches!(
             range.point_of_no_return,

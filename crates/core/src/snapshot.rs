@@ -133,7 +133,7 @@ pub(crate) fn named<'a, K: kube::Resource>(objects: &'a [Shared<K>], name: &str)
 }
 
 /// Facts of the operator that its decisions need.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperatorFacts {
     /// Epoch of its leadership.
     pub epoch: u64,

@@ -186,7 +186,7 @@ spec:
             - message: 'spec.restore takes no requestId, notAfter or cancel: its consent `replaces` holds once'
               rule: '!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))'
             - message: 'spec is immutable, but for cancel: an Operation is done once. Create another one'
-              rule: self.database == oldSelf.database && self.?restart == oldSelf.?restart && self.?switchover == oldSelf.?switchover && self.?rebuild == oldSelf.?rebuild && self.?maintain == oldSelf.?maintain && self.?recoverQuorum == oldSelf.?recoverQuorum && self.?restore == oldSelf.?restore && self.?requestId == oldSelf.?requestId && self.?notAfter == oldSelf.?notAfter
+              rule: 'self.database == oldSelf.database && (has(self.restart) ? has(oldSelf.restart) && self.restart == oldSelf.restart : !has(oldSelf.restart)) && (has(self.switchover) ? has(oldSelf.switchover) && self.switchover == oldSelf.switchover : !has(oldSelf.switchover)) && (has(self.rebuild) ? has(oldSelf.rebuild) && self.rebuild == oldSelf.rebuild : !has(oldSelf.rebuild)) && (has(self.maintain) ? has(oldSelf.maintain) && self.maintain == oldSelf.maintain : !has(oldSelf.maintain)) && (has(self.recoverQuorum) ? has(oldSelf.recoverQuorum) && self.recoverQuorum == oldSelf.recoverQuorum : !has(oldSelf.recoverQuorum)) && (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))'
           status:
             description: How far an act is.
             nullable: true

@@ -22,7 +22,7 @@ use crate::wanted::Wanted;
 pub use binding::binding;
 pub(crate) use binding::binding_entries;
 pub use network_policy::network_policy;
-pub use pod::{MemberPod, inspection_pod, pod};
+pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
 pub(crate) use pod::{container_security, pod_security, resources};
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
 pub(crate) use service::has_leader;

@@ -1,4 +1,4 @@
-//! Pods: members and the inspection of an image. A member's pod is a pure function of the wanted
+//! Pods: members, the inspection of an image, and shells. A member's pod is a pure function of the wanted
 //! state, its record and the agent's image; the template is never compared with a live pod, so that
 //! a new operator restarts nothing.
 
@@ -7,8 +7,10 @@ use backlot_api::labels::{
     AGENT, CLUSTER_UID, COMPONENT, INSPECTS, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL,
     REVISION, VERSION,
 };
+use backlot_api::{Database, DatabaseImageSpec};
 use backlot_standard::layout::{self, env};
 use backlot_standard::verb::Verb;
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::{Kind, Object, member_labels, owner};
@@ -377,4 +379,41 @@ pub fn inspection_pod(
         },
     });
     Object::new(Kind::Pod, name, body)
+}
+
+/// A pod in which a person runs `binding.shell` (SPEC §3). It ends by itself after a working day.
+pub fn shell_pod(database: &Database, image: &DatabaseImageSpec) -> Value {
+    let (name, placement) = (database.name_any(), &database.spec.placement);
+    let resources = json!({"limits": {"cpu": "1", "memory": "512Mi"}, "requests": {"cpu": "50m", "memory": "128Mi"}});
+    json!({
+        "metadata": {
+            "generateName": format!("{name}-shell-"),
+            "annotations": {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
+            "ownerReferences": Vec::from_iter(database.owner_ref(&())),
+        },
+        "spec": {
+            "automountServiceAccountToken": false,
+            "enableServiceLinks": false,
+            "restartPolicy": "Never",
+            "activeDeadlineSeconds": 8 * 3600,
+            "terminationGracePeriodSeconds": 0,
+            "securityContext": pod_security(image.manifest.security.uid.unwrap_or(DEFAULT_UID)),
+            "imagePullSecrets": image.image_pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
+            "tolerations": placement.tolerations,
+            "containers": [{
+                "name": "shell",
+                "image": image.image,
+                "imagePullPolicy": "IfNotPresent",
+                "command": ["sleep", "86400"],
+                "env": [{"name": "HOME", "value": "/tmp"}],
+                "resources": resources,
+                "securityContext": container_security(),
+                "volumeMounts": [{"name": "binding", "mountPath": "/bindings/db", "readOnly": true}, {"name": "tmp", "mountPath": "/tmp"}],
+            }],
+            "volumes": [
+                {"name": "binding", "secret": {"secretName": names::binding_secret(&name)}},
+                {"name": "tmp", "emptyDir": {"sizeLimit": "256Mi"}},
+            ],
+        },
+    })
 }

@@ -34,7 +34,8 @@ pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
 pub(crate) use sizing::{grow, resize};
 pub(crate) use turns::{component_rank, differences_of, in_turn, is_resizable};
-pub(crate) use upgrading::{note_upgrade, point_of_no_return};
+pub(crate) use upgrading::note_upgrade;
+pub use upgrading::point_of_no_return;
 
 /// Whether a kind of change leaves room for the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::reason::{stuck, working};
 use crate::{gates, pods};
 
 /// When and why an upgrade cannot be taken back any more, in words.
-pub(crate) fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
+pub fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
     let when = match range.point_of_no_return {
         PointOfNoReturn::None => return None,
         PointOfNoReturn::FirstMember => format!("when the first member runs {to}"),

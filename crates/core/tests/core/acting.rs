@@ -1,8 +1,8 @@
 //! One-shot acts: recorded before anybody is asked, done once, given up when they come too late.
 
 use backlot_api::Operation;
-use backlot_core::acts::{self, Step};
-use backlot_core::snapshot::{Observed, Question};
+use backlot_core::acts::{self, Facts, Step};
+use backlot_core::snapshot::{Observed, Question, Snapshot};
 use backlot_core::validate;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
@@ -24,13 +24,24 @@ fn operation(spec: &Value) -> Operation {
 fn step(world: &World, operation: &mut Operation) -> Step {
     let mut snapshot = world.snapshot();
     let wanted = validate::routed(&snapshot).unwrap();
-    let now = snapshot.now;
-    let mut step = acts::step(Some((&snapshot, Some(&wanted))), operation, None, now);
+    let decide = |snapshot: &Snapshot, operation: &Operation| {
+        let database = Some((snapshot, Some(&wanted)));
+        acts::step(
+            Facts {
+                database,
+                others: &[],
+                trouble: None,
+                now: snapshot.now,
+            },
+            operation,
+        )
+    };
+    let mut step = decide(&snapshot, operation);
     for question in std::mem::take(&mut step.questions) {
         if let Question::Claim { name } = question {
             snapshot.answers.claims.insert(name, Observed::Absent);
         }
-        step = acts::step(Some((&snapshot, Some(&wanted))), operation, None, now);
+        step = decide(&snapshot, operation);
     }
     operation.status = Some(step.status.clone());
     step

@@ -46,6 +46,7 @@ fn compact(value: &impl Serialize) -> String {
 
 fn describe(write: &Write) -> String {
     match write {
+        Write::Resize { target, resources } => format!("resize {} to {resources}", target.name),
         Write::Succession(it) => format!("copy Secret {} to {}", it.name, it.copy),
         Write::ClusterSecret(order) => {
             let verb = if order.is_new { "create" } else { "fill" };
@@ -145,6 +146,7 @@ fn tell(plan: &Plan, with_objects: bool) -> Told {
         | Write::Succession(_)
         | Write::Apply(_)
         | Write::Patch { .. }
+        | Write::Resize { .. }
         | Write::Delete { .. } => None,
     });
     let operation = |operation: &Operation| {

@@ -28,6 +28,7 @@ enum Event {
     Connections(u8),
     Memory(u8),
     Policy(bool),
+    Class(u8),
     Refused,
     Restart,
 }
@@ -47,13 +48,14 @@ fn event() -> impl Strategy<Value = Event> {
         2 => (10..255u8).prop_map(Event::Connections),
         2 => (1..4u8).prop_map(Event::Memory),
         1 => any::<bool>().prop_map(Event::Policy),
+        1 => (0..2u8).prop_map(Event::Class),
         1 => Just(Event::Refused),
         1 => Just(Event::Restart),
     ]
 }
 
 /// Few cases by default, because every developer waits for them; `PROPTEST_CASES` asks for more.
-fn config() -> ProptestConfig {
+pub fn config() -> ProptestConfig {
     let default = ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::default()
@@ -128,6 +130,11 @@ fn happen(world: &mut World, shape: Shape, event: &Event) {
         }
         Event::Memory(times) => {
             world.edit(json!({"resources": {"memory": format!("{}Mi", 512 * u32::from(times))}}));
+        }
+        // Moves need room for one more, and a leader that can hand over.
+        Event::Class(_) if shape != Shape::Quorum => {}
+        Event::Class(class) => {
+            world.edit(json!({"storage": {"className": format!("class-{class}")}}))
         }
         Event::Refused => {
             let members = u8::try_from(world.database.spec.members.unwrap_or(0)).unwrap();

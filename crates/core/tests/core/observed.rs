@@ -211,6 +211,7 @@ impl Seen {
         let mut snapshot = Snapshot {
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
             database,
+            class: None,
             image,
             images,
             objects,

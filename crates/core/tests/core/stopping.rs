@@ -2,7 +2,7 @@
 
 use backlot_api::Operation;
 use backlot_core::plan::Write;
-use backlot_core::{acts, reconcile, validate};
+use backlot_core::{reconcile, validate};
 use serde_json::{Value, json};
 
 use crate::world::{Shape, World, from};
@@ -93,18 +93,7 @@ fn a_stopped_database_misses_its_secret_and_starts_with_the_image_that_it_had() 
 
 /// One step of an Operation; answers its conditions.
 fn operate(world: &mut World, operation: &mut Operation) -> Value {
-    let snapshot = world.snapshot();
-    let wanted = validate::routed(&snapshot);
-    let step = acts::step(
-        Some((&snapshot, wanted.as_ref())),
-        operation,
-        None,
-        snapshot.now,
-    );
-    if step.restart.is_some() {
-        world.database.status.as_mut().unwrap().restart_ordered = step.restart;
-    }
-    operation.status = Some(step.status);
+    world.act(operation, &[]);
     json!(operation.status)["conditions"].clone()
 }
 

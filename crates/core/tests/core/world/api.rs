@@ -98,6 +98,7 @@ impl World {
             Write::Create(object) => self.put(object, true),
             Write::Apply(object) => self.put(object, false),
             Write::Patch { target, patch } => self.patch(target, patch),
+            Write::Resize { target, resources } => self.resize(target, resources),
             Write::Delete { target, why } => self.delete(database, target, why),
         }
     }
@@ -249,7 +250,12 @@ impl World {
                     self.database.status = status;
                 }
             }
-            Kind::Pod | Kind::Service | Kind::Slice | Kind::Budget | Kind::Policy => {
+            Kind::Pod => {
+                if let Some(live) = objects.pods.iter_mut().find(|pod| is_same(&pod.metadata)) {
+                    *live = changed(live, patch, version);
+                }
+            }
+            Kind::Service | Kind::Slice | Kind::Budget | Kind::Policy => {
                 panic!("{:?} is never patched", target.kind)
             }
         }
@@ -392,6 +398,7 @@ impl World {
             let others = &self.disrupted;
             assert!(others.is_empty(), "{name} is taken down beside {others:?}");
             self.disrupted.insert(name.to_owned());
+            self.stopped.push(name.to_owned());
         }
         true
     }

@@ -63,6 +63,14 @@ impl World {
                     let answer = answer.unwrap_or(Observed::Known(()));
                     snapshot.answers.homes.insert(volume.clone(), answer);
                 }
+                Question::Reach { volume, .. } => {
+                    let answer = if self.unreachable.contains(volume) {
+                        Observed::Absent
+                    } else {
+                        Observed::Known(())
+                    };
+                    snapshot.answers.reaches.insert(volume.clone(), answer);
+                }
                 Question::Zone { node } => {
                     let answer = if self.is_zone_known {
                         Observed::Known(node.replace("node", "zone"))

@@ -1,6 +1,8 @@
 //! The rest of Kubernetes: claims are bound, pods start and end, deleted things go in the right
 //! order.
 
+use backlot_core::plan::Target;
+use backlot_core::pods;
 use backlot_core::snapshot::{Observed, OperatorFacts};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -75,6 +77,42 @@ impl World {
         self.bind_claims();
         self.grow_volumes();
         self.start_pods();
+    }
+
+    /// The kubelet gives a running pod what it asks for, if it has room.
+    pub(super) fn resize(&mut self, target: &Target, resources: &Value) {
+        let version = self.next().to_string();
+        let is_it = |pod: &Pod| pod.resource_version().as_ref() == Some(&target.resource_version);
+        for pod in self.objects.pods.iter_mut().filter(|pod| is_it(pod)) {
+            assert_eq!(
+                pods::revision(pod),
+                pods::BETWEEN_REVISIONS,
+                "a pod does not have what it names"
+            );
+            let mut value = json!(pod);
+            value["metadata"]["resourceVersion"] = json!(version);
+            value["spec"]["containers"][0]["resources"] = resources.clone();
+            if self.has_room {
+                value["status"]["containerStatuses"] =
+                    json!([{"name": "engine", "resources": resources, "state": {"running": {}}}]);
+            }
+            *pod = from(value);
+        }
+    }
+
+    /// The memory that a member's container was given after its start.
+    pub(super) fn raised_memory(&self, member: &str) -> Option<u64> {
+        let containers = self
+            .objects
+            .pod(member)?
+            .status
+            .as_ref()?
+            .container_statuses
+            .as_ref()?;
+        containers[0].resources.as_ref()?.limits.as_ref()?["memory"]
+            .0
+            .parse()
+            .ok()
     }
 
     /// A pod is lost: its container ends, its volume stays.

@@ -1,7 +1,6 @@
 //! Agents: each member follows the view it holds, by the decisions of the real agent; the engine
 //! that they are carried out on is the world's.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use backlot_member::leadership::{self, Leader, awaits_promotion};
@@ -122,7 +121,7 @@ impl World {
     }
 
     /// The oldest order that is not done, by its place in the journal.
-    fn order(&self, name: &str) -> Option<(usize, Order)> {
+    fn oldest_order(&self, name: &str) -> Option<(usize, Order)> {
         let manifest = Some(&*self.image.manifest);
         let journal = &self.volumes[&self.volume_name(name)?].journal;
         let mut running = journal
@@ -168,7 +167,7 @@ impl World {
 
     /// Whether the next step may follow at once.
     fn take_step(&mut self, name: &str, view: &ClusterView) -> bool {
-        let order = self.order(name);
+        let order = self.oldest_order(name);
         let step = self.next_step(name, view, order.map(|(_, order)| order));
         let is_quick = matches!(step, Step::Finish | Step::Refuse(_));
         let agent = self.agents.get_mut(name).unwrap();
@@ -242,7 +241,7 @@ impl World {
 
     /// A member's agent takes an operation, unless it is silent, gone or does not hold the view
     /// that was decided on.
-    pub(super) fn operate(&mut self, member: &str, request: &OperationRequest) {
+    pub fn operate(&mut self, member: &str, request: &OperationRequest) {
         if !self.agents.contains_key(member) || self.silent.contains_key(member) {
             return;
         }
@@ -274,6 +273,7 @@ impl World {
         self.volume(member).journal.push((request.clone(), report));
         if request.act == Act::Restart {
             self.disrupted.insert(member.to_owned());
+            self.stopped.push(member.to_owned());
             self.agents.get_mut(member).unwrap().stopped = false;
             self.live(member);
         }
@@ -421,7 +421,7 @@ impl World {
             .and_then(|volume| self.volumes.get(&volume))
             .cloned()
             .unwrap_or_default();
-        let is_up = agent.is_up();
+        let (is_up, full) = (agent.is_up(), self.full.get(name));
         let skip = volume.journal.len().saturating_sub(8);
         MemberStatus {
             standard: backlot_standard::STANDARD.into(),
@@ -460,12 +460,13 @@ impl World {
             health: is_up.then(|| self.health(name)),
             config: ConfigStatus {
                 durability: self.promises(name),
+                memory_bytes: self.raised_memory(name),
                 ..agent.config.clone()
             },
             restored: self.restored,
             log: None,
-            nearly_full: BTreeMap::new(),
-            full_at_bytes: BTreeMap::new(),
+            nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
+            full_at_bytes: full.iter().map(|it| ("data".into(), it.1)).collect(),
             blocked: agent.blocked.clone(),
             operations: volume
                 .journal

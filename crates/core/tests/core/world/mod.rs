@@ -6,12 +6,13 @@ mod api;
 mod engine;
 mod kubernetes;
 mod members;
+mod people;
 mod shapes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Database;
-use backlot_api::database::{DatabaseSpec, DatabaseStatus, MemberRecord};
+use backlot_api::database::{DatabaseSpec, DatabaseStatus};
 use backlot_core::plan::Plan;
 use backlot_core::snapshot::{Answers, ImageFacts, Objects, Observed, Snapshot, UsableImage};
 use backlot_core::{reconcile, routes, status, validate};
@@ -47,6 +48,16 @@ pub struct World {
     pub image: UsableImage,
     /// Images that were inspected, by pinned reference.
     pub images: BTreeMap<String, UsableImage>,
+    /// The class itself, where a test is about it.
+    pub class: Option<backlot_api::Shared<backlot_api::DatabaseClass>>,
+    /// Volumes that no node with a wanted label can have.
+    pub unreachable: BTreeSet<String>,
+    /// Whether kubelets have room to resize pods.
+    pub has_room: bool,
+    /// Members whose volume is nearly full: percent, and the size that their agent has measured.
+    pub full: BTreeMap<String, (u8, u64)>,
+    /// Engines that were stopped by an act of the operator, in order.
+    pub stopped: Vec<String>,
     /// The Database as stored.
     pub database: Database,
     /// Objects as stored.
@@ -114,6 +125,11 @@ impl World {
                 serde_json::from_value(json!({"class": "acme"})).unwrap(),
             ),
             objects: Objects::default(),
+            class: None,
+            unreachable: BTreeSet::new(),
+            has_room: true,
+            full: BTreeMap::new(),
+            stopped: vec![],
             engine: Engine::default(),
             agents: BTreeMap::new(),
             volumes: BTreeMap::new(),
@@ -213,6 +229,7 @@ impl World {
         Snapshot {
             now: self.now,
             database: self.database.clone(),
+            class: self.class.clone(),
             image: ImageFacts::Usable(Box::new(self.image.clone())),
             images: self.images.clone(),
             objects,
@@ -397,6 +414,27 @@ impl World {
         );
     }
 
+    /// Steps until it is settled, while the operator dies after every `acts` acts and sees old states in between.
+    pub fn settle_with_crashes(&mut self, acts: usize) {
+        for round in 0..150 {
+            self.pass(Fault {
+                crash_after: Some(acts),
+                ..Fault::default()
+            });
+            self.tick();
+            self.pass(Fault {
+                stale: true,
+                lossy: round % 2 == 0,
+                ..Fault::default()
+            });
+            self.restart_operator();
+            if round % 3 == 0 && !self.step().acted && !self.step().acted {
+                break;
+            }
+        }
+        self.settle();
+    }
+
     /// Acts of the operator so far: writes and operations.
     pub fn acts(&self) -> usize {
         self.acts
@@ -452,47 +490,5 @@ impl World {
             self.step();
         }
         panic!("the Database does not go");
-    }
-
-    /// A condition's `status reason: message`.
-    pub fn condition(&self, kind: &str) -> String {
-        let status = self.database.status.as_ref().unwrap();
-        let condition = status
-            .conditions
-            .iter()
-            .find(|condition| condition.type_ == kind)
-            .unwrap();
-        format!(
-            "{} {}: {}",
-            condition.status, condition.reason, condition.message
-        )
-    }
-
-    /// Whether the Database waits for its volumes to be deleted.
-    pub fn has_finalizer(&self) -> bool {
-        self.database
-            .finalizers()
-            .iter()
-            .any(|known| known == backlot_api::labels::FINALIZER)
-    }
-
-    /// Records of every member.
-    pub fn members(&self) -> Vec<MemberRecord> {
-        let groups = self
-            .database
-            .status
-            .iter()
-            .flat_map(|status| &status.groups);
-        groups.flat_map(|group| group.members.clone()).collect()
-    }
-
-    /// States of the only group's members, e.g. `0:joined 1:new`.
-    pub fn records(&self) -> String {
-        let members = self.members();
-        let states = members.iter().map(|member| {
-            let state = serde_json::to_value(member.state).unwrap();
-            format!("{}:{}", member.ordinal, state.as_str().unwrap())
-        });
-        states.collect::<Vec<_>>().join(" ")
     }
 }

@@ -1,0 +1,176 @@
+//! `logs`, `events` and `top`: all members of a Database at once.
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use k8s_openapi::api::core::v1::{Event, Pod};
+use kube::Client;
+use kube::api::ListParams;
+
+use crate::cluster::{Named, selector};
+use crate::kubectl::{Inspections, Kubectl};
+use crate::table::{Output, about, table};
+
+/// A Database, and how to print something of it.
+#[derive(Args, Debug)]
+pub struct Look {
+    #[command(flatten)]
+    pub named: Named,
+    #[command(flatten)]
+    pub output: Output,
+}
+
+/// Arguments of `backlot logs`.
+#[derive(Args, Debug)]
+pub struct Logs {
+    #[command(flatten)]
+    named: Named,
+    /// Only this member.
+    member: Option<String>,
+    /// Go on printing.
+    #[arg(long, short)]
+    follow: bool,
+    /// Lines of each member; -1 for all.
+    #[arg(long, default_value_t = 50, allow_negative_numbers = true)]
+    tail: i64,
+}
+
+/// Prints what engines and agents have said.
+pub async fn logs(client: Client, kubectl: Kubectl, logs: Logs) -> Result<()> {
+    let all = format!("--selector={}", selector(&logs.named.get(&client).await?));
+    let (tail, follow) = (
+        format!("--tail={}", logs.tail),
+        format!("--follow={}", logs.follow),
+    );
+    let whose = logs.member.as_ref().unwrap_or(&all);
+    let arguments = [
+        "logs",
+        whose,
+        "-c",
+        "engine",
+        "--prefix",
+        "--max-log-requests=99",
+        &tail,
+        &follow,
+    ];
+    kubectl
+        .pass(logs.named.namespace.as_deref(), &arguments)
+        .await
+}
+
+/// Prints the events of a Database, and the warnings about its members' pods and claims.
+pub async fn events(client: Client, Look { named, output }: Look) -> Result<()> {
+    let status = named.get(&client).await?.status.unwrap_or_default();
+    let members: Vec<_> = status
+        .groups
+        .iter()
+        .flat_map(|group| &group.members)
+        .collect();
+    let mut events = named
+        .api::<Event>(&client)
+        .list(&ListParams::default())
+        .await?
+        .items;
+    events.retain(|event| {
+        let object = &event.involved_object;
+        match object.kind.as_deref() {
+            Some("Database") => object.name.as_ref() == Some(&named.database),
+            _ => {
+                event.type_.as_deref() == Some("Warning")
+                    && members
+                        .iter()
+                        .any(|it| Some(&it.name) == object.name.as_ref())
+            }
+        }
+    });
+    events.sort_by_key(time);
+    output.print(&events, |_| story(&events))
+}
+
+fn time(event: &Event) -> Option<jiff::Timestamp> {
+    let last = event.last_timestamp.as_ref().map(|it| it.0);
+    last.or(event.event_time.as_ref().map(|it| it.0))
+}
+
+fn story(events: &[Event]) -> String {
+    let row = |event: &Event| {
+        let time = time(event).map(|it| format!("{it:.0}"));
+        let (kind, about) = (event.type_.clone(), event.involved_object.name.clone());
+        [
+            time,
+            kind,
+            about,
+            event.reason.clone(),
+            event.message.clone(),
+        ]
+        .map(Option::unwrap_or_default)
+    };
+    table(
+        ["TIME", "TYPE", "ABOUT", "REASON", "MESSAGE"],
+        events.iter().map(row),
+    )
+}
+
+/// Prints what members use now.
+pub async fn top(client: Client, kubectl: Kubectl, Look { named, output }: Look) -> Result<()> {
+    let pods = named
+        .own::<Pod>(&client, &named.get(&client).await?)
+        .await?;
+    let members = kubectl.inspect(&pods).await;
+    ensure!(
+        !members.is_empty(),
+        "no member answers: none runs, or you may not exec in their pods"
+    );
+    output.print(&members, |_| usage(&members))
+}
+
+fn usage(members: &Inspections) -> String {
+    let rows = members.iter().map(|(name, it)| {
+        let percent = (it.used_bytes * 100).checked_div(it.volume_bytes);
+        let volume = percent.map(|percent| {
+            format!(
+                "{} of {} ({percent} %)",
+                about(it.used_bytes),
+                about(it.volume_bytes)
+            )
+        });
+        let cpu = it.cpu_millis.map(|millis| format!("{millis}m"));
+        [Some(name.clone()), cpu, it.memory_bytes.map(about), volume]
+            .map(|cell| cell.unwrap_or("-".to_owned()))
+    });
+    table(["MEMBER", "CPU", "MEMORY", "VOLUMES"], rows)
+}
+
+#[cfg(test)]
+pub mod tests {
+    use backlot_standard::status::Inspection;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// A member with this role, whose data has come so far.
+    pub fn inspection(role: &str, offset: u64) -> Inspection {
+        let status = json!({
+            "standard": "0.5", "revision": 1, "bootId": "b", "agent": {"version": "0", "sha256": "0"}, "member": "m",
+            "clusterUid": "u", "address": "", "engine": {"phase": "running", "starts": 1}, "config": {},
+            "role": {"role": role, "writable": role == "leader", "position": {"offset": offset}},
+        });
+        from_value(json!({"status": status, "cpuMillis": 12, "memoryBytes": 90 << 20, "usedBytes": 1 << 29, "volumeBytes": 2u64 << 30})).unwrap()
+    }
+
+    #[test]
+    fn it_looks_like_this() {
+        assert_eq!(
+            usage(&[("cart-0".to_owned(), inspection("leader", 0))].into()),
+            "MEMBER   CPU   MEMORY   VOLUMES\ncart-0   12m   90Mi     512Mi of 2.0Gi (25 %)\n"
+        );
+        let event = json!({"metadata": {}, "involvedObject": {"name": "cart"}, "type": "Normal", "reason": "MemberLeft",
+            "message": "cart-2 left", "eventTime": "2026-01-01T00:00:00.250000Z"});
+        assert_eq!(
+            story(&[from_value(event).unwrap()]),
+            "\
+TIME                   TYPE     ABOUT   REASON       MESSAGE
+2026-01-01T00:00:00Z   Normal   cart    MemberLeft   cart-2 left
+"
+        );
+    }
+}

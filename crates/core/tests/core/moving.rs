@@ -1,0 +1,192 @@
+//! Moves: a successor first, one member at a time, and never fewer copies.
+
+use kube::ResourceExt;
+use serde_json::json;
+
+use crate::world::{Shape, World};
+
+const SHAPES: [Shape; 4] = [
+    Shape::Quorum,
+    Shape::Elected,
+    Shape::Leaderless,
+    Shape::Together,
+];
+
+fn are_all_new(world: &World, before: &[String]) -> bool {
+    world.members().len() == before.len() && world.names().iter().all(|name| !before.contains(name))
+}
+
+#[test]
+fn another_class_moves_every_member_and_there_are_never_fewer() {
+    for shape in SHAPES {
+        let mut world = World::ready(shape, json!({"members": 3}));
+        let before = world.names();
+        world.edit(json!({"storage": {"className": "fast"}, "resources": {"memory": "1Gi"}}));
+        let mut crashing = world.clone();
+        for _ in 0..150 {
+            world.step();
+            let serving = world
+                .engine
+                .members
+                .iter()
+                .filter(|it| world.is_up(it))
+                .count();
+            assert!((3..=4).contains(&serving), "{shape:?}: {serving}");
+        }
+        crashing.settle_with_crashes(1);
+        for world in [&mut world, &mut crashing] {
+            assert_eq!(world.settle().activities, []);
+            assert!(
+                are_all_new(world, &before),
+                "{shape:?}: {}",
+                world.records()
+            );
+            assert_eq!(world.stopped, [""; 0], "one pass");
+        }
+    }
+}
+
+#[test]
+fn a_successor_that_does_not_come_costs_nothing_and_is_taken_back() {
+    for shape in SHAPES {
+        let mut world = World::ready(
+            shape,
+            json!({"members": 3, "storage": {"className": "slow"}}),
+        );
+        let before = world.names();
+        world.unschedulable.insert("orders-3".into());
+        world.edit(json!({"storage": {"className": "fast"}}));
+        world.settle();
+        assert_eq!(world.engine.members.len(), 3);
+        world.edit(json!({"storage": {"className": "slow"}}));
+        assert_eq!(world.settle().activities, []);
+        assert_eq!(world.names(), before);
+    }
+}
+
+#[test]
+fn nobody_leaves_while_another_member_is_silent() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.edit(json!({"storage": {"className": "fast"}}));
+    world.until("the successor has joined", |world| {
+        world.engine.members.len() == 4
+    });
+    world.silent.insert("orders-2".into(), 100);
+    world.settle_with_obstacles();
+    assert_eq!(world.records(), "0:joined 1:joined 2:joined 3:joined");
+}
+
+#[test]
+fn smaller_volumes_need_an_approval_and_room() {
+    let mut world = World::ready(
+        Shape::Quorum,
+        json!({"members": 3, "storage": {"size": "2Gi"}}),
+    );
+    let before = world.names();
+    world.edit(json!({"storage": {"size": "1Gi"}}));
+    world.settle();
+    assert!(world.condition("Ready").starts_with("False AwaitsApproval"));
+    assert_eq!(world.names(), before);
+    world.full.insert("orders-3".into(), (90, 0));
+    world.approve_held();
+    world.settle();
+    assert_eq!(world.records(), "0:joined 1:joined 2:joined 3:joined");
+    world.full.clear();
+    assert_eq!(world.settle().activities, []);
+    assert!(are_all_new(&world, &before));
+    assert!(!world.database.status.as_ref().unwrap().groups[0].shrinks_volumes);
+}
+
+#[test]
+fn other_nodes_move_only_who_cannot_take_its_volume_along() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.unreachable.extend(world.volume_name("orders-1"));
+    world.edit(json!({"placement": {"nodeSelector": {"pool": "new"}}}));
+    world.until("the successor has a pod", |world| {
+        world.objects.pod("orders-3").is_some()
+    });
+    let spread =
+        json!(world.objects.pod("orders-3"))["spec"]["topologySpreadConstraints"][0].clone();
+    assert_eq!(
+        spread["labelSelector"]["matchExpressions"][0]["values"],
+        json!(["1"])
+    );
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(world.names(), ["orders-0", "orders-2", "orders-3"]);
+    assert_eq!(world.stopped, ["orders-2", "orders-0"]);
+}
+
+#[test]
+fn a_move_that_cannot_be_made_is_refused_before_anything_moves() {
+    for (shape, members, why) in [
+        (Shape::Agent, 3, "cannot hand over"),
+        (Shape::Elected, 5, "at most 5"),
+    ] {
+        let mut world = World::ready(shape, json!({"members": members}));
+        let before = world.written.len();
+        world.edit(json!({"storage": {"className": "fast"}}));
+        world.settle();
+        let said = world.condition("Ready");
+        assert!(
+            said.starts_with("False MoveRefused") && said.contains(why),
+            "{said}"
+        );
+        assert_eq!(world.written.len(), before);
+    }
+}
+
+#[test]
+fn a_class_that_gives_no_volume_can_be_corrected_before_the_founding() {
+    let mut world = World::new(
+        Shape::Quorum,
+        json!({"members": 3, "storage": {"className": "fsat"}}),
+    );
+    while world.objects.claims.len() < 3 {
+        world.pass(crate::world::Fault::default());
+    }
+    world.edit(json!({"storage": {"className": "fast"}}));
+    world.pass(crate::world::Fault::default());
+    assert_eq!(world.settle().activities, []);
+    for name in world.names() {
+        assert_eq!(
+            json!(world.objects.claim(&name))["spec"]["storageClassName"],
+            "fast"
+        );
+    }
+}
+
+#[test]
+fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
+    let growth =
+        json!({"size": "1Gi", "autoGrow": {"threshold": 90, "step": "1Gi", "max": "2560Mi"}});
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3, "storage": growth}));
+    let sizes = |world: &mut World| {
+        world.settle_with_crashes(1);
+        let size = |claim| {
+            json!(claim)["status"]["capacity"]["storage"]
+                .as_str()
+                .unwrap()
+                .parse::<u64>()
+                .unwrap()
+                >> 20
+        };
+        world.objects.claims.iter().map(size).collect::<Vec<_>>()
+    };
+    for (percent, measured, mib) in [
+        (80, 1000, 1024),
+        (90, 1000, 2048),
+        (95, 1000, 2048),
+        (90, 2000, 2560),
+        (95, 2500, 2560),
+    ] {
+        world.full = world
+            .objects
+            .claims
+            .iter()
+            .map(|it| (it.name_any(), (percent, measured)))
+            .collect();
+        assert_eq!(sizes(&mut world), [mib; 3]);
+    }
+    world.edit(json!({"members": 5}));
+    assert_eq!(sizes(&mut world), [2560; 5]);
+}

@@ -1,0 +1,179 @@
+//! What is shown beforehand is what is done; and it is done only when it may be.
+
+use std::collections::BTreeSet;
+
+use backlot_core::preview::Action;
+use backlot_standard::changes::Resource;
+use backlot_standard::verb::Verb;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World};
+
+fn edit() -> impl Strategy<Value = Value> {
+    prop_oneof![
+        prop_oneof![Just(1), Just(3), Just(3)].prop_map(|members| json!({"members": members})),
+        (1..4u8).prop_map(|gib| json!({"resources": {"memory": format!("{gib}Gi")}})),
+        (1..4u8).prop_map(|cpu| json!({"resources": {"cpu": cpu}})),
+        (1..4u8).prop_map(|gib| json!({"storage": {"size": format!("{gib}Gi")}})),
+        (0..2u8).prop_map(|class| json!({"storage": {"className": format!("class-{class}")}})),
+        (1..100u8).prop_map(|limit| json!({"config": {"live-limit": limit}})),
+        (10..13u8).prop_map(|limit| json!({"config": {"max-connections": limit}})),
+        (7..10u8).prop_map(|limit| json!({"config": {"max-workers": limit}})),
+        (0..2u8).prop_map(|team| json!({"placement": {"podLabels": {"team": team.to_string()}}})),
+    ]
+}
+
+fn world(shape: Shape, members: u32) -> World {
+    let mut image = shape.image();
+    image.manifest.resize = vec![Resource::Cpu];
+    image.verbs.insert(Verb::Reconfigure);
+    let mut world = World::of(image, shape.spec(members));
+    world.edit(json!({"resources": {"cpu": 2, "memory": "2Gi"}, "storage": {"size": "2Gi", "className": "class-0"}}));
+    world.settle();
+    world
+}
+
+proptest! {
+    #![proptest_config(crate::laws::config())]
+
+    #[test]
+    fn what_was_planned_is_what_is_done(
+        shape in prop::sample::select(vec![Shape::Quorum, Shape::Elected, Shape::Leaderless, Shape::Parts]),
+        members in prop_oneof![Just(1), Just(3)],
+        is_manual in any::<bool>(),
+        edits in proptest::collection::vec(edit(), 1..5),
+    ) {
+        let mut world = world(shape, members);
+        let before: BTreeSet<_> = world.names().into_iter().collect();
+        world.edit(json!({"changes": {"approval": is_manual.then_some("Manual")}}));
+        for edit in edits {
+            world.edit(edit);
+        }
+        let preview = world.preview();
+        if let Some(hash) = &preview.approval {
+            let acts = (world.written.len(), world.delivered.len());
+            world.settle();
+            prop_assert_eq!((world.written.len(), world.delivered.len()), acts, "it did not wait");
+            world.approve(hash);
+        }
+        let written = world.written.len();
+        world.settle();
+        prop_assert!(world.condition("Ready").starts_with("True"), "{}", world.condition("Ready"));
+        let planned = |actions: &[Action]| -> Vec<String> {
+            let steps = preview.steps.iter().filter(|step| actions.contains(&step.action));
+            steps.map(|step| step.member.clone()).collect()
+        };
+        let set = |names: Vec<String>| names.into_iter().collect::<BTreeSet<_>>();
+        let after = set(world.names());
+        prop_assert_eq!(&before - &after, set(planned(&[Action::Remove, Action::Move])));
+        prop_assert_eq!((&after - &before).len(), planned(&[Action::Add, Action::Move]).len());
+        prop_assert!(set(planned(&[Action::Add])).is_subset(&after));
+        prop_assert_eq!(&world.stopped, &planned(&[Action::Restart]));
+        let resized = world.written[written..].iter().filter_map(|it| it.strip_prefix("patch Pod "));
+        prop_assert_eq!(set(resized.map(str::to_owned).collect()), set(planned(&[Action::Resize])));
+        prop_assert_eq!(world.preview().steps, []);
+    }
+}
+
+#[test]
+fn an_approval_is_for_one_plan_and_a_stop_needs_none() {
+    let mut world = world(Shape::Quorum, 3);
+    world.edit(json!({"changes": {"approval": "Manual"}, "members": 5}));
+    world.approve(&world.preview().approval.unwrap());
+    world.edit(json!({"members": 1}));
+    world.settle();
+    assert_eq!(world.members().len(), 3);
+    world.edit(json!({"stopped": true}));
+    world.settle();
+    assert!(world.objects.pods.is_empty());
+}
+
+#[test]
+fn a_new_image_of_the_class_waits_too_and_leaves_the_database_ready() {
+    let mut world = world(Shape::Quorum, 3);
+    world.edit(json!({"changes": {"approval": "Manual"}}));
+    let mut newer = world.image.clone();
+    newer.pinned.push('1');
+    world.publish(newer);
+    world.settle();
+    assert!(world.condition("Ready").starts_with("True") && world.stopped.is_empty());
+    world.approve_held();
+    world.settle();
+    assert_eq!(world.stopped.len(), 3);
+}
+
+#[test]
+fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order() {
+    for edit in [
+        json!({"resources": {"memory": "3Gi"}}),
+        json!({"config": {"max-connections": 11}}),
+        json!({"storage": {"className": "class-1"}}),
+    ] {
+        let mut world = world(Shape::Quorum, 3);
+        world.edit(json!({"changes": {"window": {"schedule": "0 2 * * *", "duration": "1h"}}, "members": 5}));
+        world.edit(edit);
+        assert_eq!(
+            world.preview().window_opens.unwrap().to_string(),
+            "2026-01-01T02:00:00Z"
+        );
+        world.settle();
+        assert!(
+            world
+                .condition("Progressing")
+                .contains("opens at 2026-01-01T02:00:00Z")
+        );
+        assert_eq!((world.members().len(), world.stopped.len()), (5, 0));
+        world.remove_pod("orders-4");
+        world.settle();
+        assert!(world.is_up("orders-4"));
+        let mut ordered = world.clone();
+        let mut restart = ordered.order(json!({"restart": {}}));
+        assert!(
+            ordered
+                .carry_through(&mut restart)
+                .starts_with("True Complete")
+        );
+        world.wait(120);
+        assert_eq!(world.settle().activities, []);
+    }
+}
+
+#[test]
+fn what_gives_a_pod_privileges_is_refused() {
+    for (placement, is_good) in [
+        (
+            json!({"podLabels": {"team": "a", "app.kubernetes.io/part-of": "shop"}, "podAnnotations": {"example.com/a": "b c"}}),
+            true,
+        ),
+        (
+            json!({"priorityClassName": "databases", "schedulerName": "storage", "spread": "Zones", "zoneLabel": "rack"}),
+            true,
+        ),
+        (json!({"podLabels": {"backlot.dev/revision": "1"}}), false),
+        (json!({"podLabels": {"team": "a b"}}), false),
+        (
+            json!({"podAnnotations": {"k8s.v1.cni.cncf.io/networks": "admin"}}),
+            false,
+        ),
+        (json!({"priorityClassName": "system-node-critical"}), false),
+    ] {
+        let mut world = World::new(Shape::Quorum, json!({"placement": placement}));
+        assert_eq!(world.refusals().is_empty(), is_good, "{placement}");
+        world.settle();
+        let pod = json!(world.objects.pods.first());
+        if placement["schedulerName"].is_string() {
+            let (spec, spread) = (&pod["spec"], &pod["spec"]["topologySpreadConstraints"][0]);
+            let seen = json!([
+                spec["priorityClassName"],
+                spec["schedulerName"],
+                spread["topologyKey"],
+                spread["whenUnsatisfiable"]
+            ]);
+            assert_eq!(
+                seen,
+                json!(["databases", "storage", "rack", "DoNotSchedule"])
+            );
+        }
+    }
+}

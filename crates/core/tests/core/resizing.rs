@@ -1,0 +1,72 @@
+//! More CPU and memory for pods that run; whatever comes between, every pod ends with what the spec says.
+
+use backlot_standard::changes::Resource;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World};
+
+fn ready(live: &[Resource]) -> World {
+    let mut image = Shape::Elected.image();
+    image.manifest.resize = live.to_vec();
+    let mut world = World::of(
+        image,
+        json!({"members": 3, "resources": {"cpu": "1", "memory": "1Gi"}}),
+    );
+    world.settle();
+    world
+}
+
+fn all_have(world: &mut World, cpu: u64, gib: u64) {
+    assert_eq!(world.settle().activities, []);
+    let limits: Value = json!({"cpu": format!("{cpu}000m"), "memory": (gib << 30).to_string()});
+    for pod in &world.objects.pods {
+        assert_eq!(
+            json!(pod)["spec"]["containers"][0]["resources"]["limits"],
+            limits
+        );
+    }
+}
+
+#[test]
+fn only_more_of_what_the_engine_takes_live_restarts_nobody() {
+    for (live, cpu, gib, restarts) in [
+        (&[Resource::Cpu][..], 2, 1, 0),
+        (&[Resource::Cpu], 2, 2, 3),
+        (&[Resource::Cpu, Resource::Memory], 2, 2, 0),
+        (&[], 2, 1, 3),
+    ] {
+        let mut world = ready(live);
+        world.edit(json!({"resources": {"cpu": cpu, "memory": format!("{gib}Gi")}}));
+        world.settle_with_crashes(1);
+        all_have(&mut world, cpu, gib);
+        assert_eq!(world.stopped.len(), restarts, "{live:?}");
+        world.edit(json!({"resources": {"cpu": 1, "memory": "1Gi"}}));
+        all_have(&mut world, 1, 1);
+        assert_eq!(world.stopped.len(), restarts + 3);
+    }
+}
+
+#[test]
+fn without_room_on_its_node_a_member_gets_a_new_pod() {
+    let mut world = ready(&[Resource::Cpu]);
+    world.has_room = false;
+    world.edit(json!({"resources": {"cpu": 2}}));
+    for _ in 0..3 {
+        world.settle();
+        assert!(world.condition("Progressing").starts_with("True Resizing"));
+        world.wait(2);
+    }
+    all_have(&mut world, 2, 1);
+    assert_eq!(world.stopped, ["orders-1", "orders-2", "orders-0"]);
+}
+
+#[test]
+fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
+    for steps in 0..16 {
+        let mut world = ready(&[Resource::Cpu]);
+        world.edit(json!({"resources": {"cpu": 2}}));
+        (0..steps).for_each(|_| drop(world.step()));
+        world.edit(json!({"resources": {"cpu": 1}}));
+        all_have(&mut world, 1, 1);
+    }
+}

@@ -1,0 +1,252 @@
+//! Upgrades to another release line: what is refused, what waits, and how long the way back is open.
+
+use backlot_api::DatabaseClass;
+use backlot_core::snapshot::UsableImage;
+use backlot_standard::verb::Verb;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World, from};
+
+/// The class has this version too, with a way from 1.2; the spec names it.
+fn go_to(world: &mut World, version: &str, upgrade: &Value) {
+    let mut image: UsableImage = world.image.clone();
+    (image.class_version, image.pinned) = (
+        version.into(),
+        format!("registry.example/acme@sha256:{version}"),
+    );
+    image.manifest.version = version.into();
+    image.manifest.upgrade = from(upgrade.clone());
+    image.verbs.insert(Verb::UpgradeStep);
+    world.publish(image);
+    world.edit(json!({"version": version}));
+}
+
+fn upgrade(world: &mut World, point: &str) {
+    let ranges = json!([{"from": "1.2", "pointOfNoReturn": point, "why": "files are converted"}]);
+    go_to(
+        world,
+        "1.3.0",
+        &json!({"ranges": ranges, "forbids": ["membership"], "order": ["front", "data"]}),
+    );
+}
+
+fn revert(world: &mut World, shape: Shape) {
+    world.publish(shape.image());
+    world.edit(json!({"version": "1"}));
+}
+
+fn on_new(world: &World) -> usize {
+    let pods = world.objects.pods.iter();
+    pods.filter(|pod| json!(pod)["metadata"]["labels"]["app.kubernetes.io/version"] == "1.3.0")
+        .count()
+}
+
+fn steps(world: &World) -> usize {
+    world
+        .delivered
+        .iter()
+        .filter(|it| it.contains("upgrade-step"))
+        .count()
+}
+
+fn ready() -> World {
+    World::ready(Shape::Quorum, json!({"members": 3}))
+}
+
+#[test]
+fn without_a_point_of_no_return_nothing_is_asked_and_the_way_back_stays() {
+    let mut world = World::ready(Shape::Parts, Shape::Parts.spec(2));
+    upgrade(&mut world, "none");
+    assert_eq!(world.settle().activities, []);
+    let order = ["front-0", "0", "1", "keeper-0", "keeper-1", "keeper-2"];
+    assert_eq!(world.stopped, order.map(|it| format!("orders-{it}")));
+    revert(&mut world, Shape::Parts);
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(on_new(&world), 0);
+}
+
+#[test]
+fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
+    let mut world = ready();
+    world.edit(json!({"changes": {"backupMaxAge": "1h"}}));
+    upgrade(&mut world, "firstMember");
+    world.approve("of another plan");
+    world.remove_pod("orders-1");
+    world.settle();
+    let said = world.condition("Ready");
+    assert!(
+        said.starts_with("False AwaitsApproval") && said.contains("files are converted"),
+        "{said}"
+    );
+    assert!(world.is_up("orders-1"), "healing waits, too");
+    world.approve_held();
+    let backup = |world: &mut World| {
+        world.database.status.as_mut().unwrap().backup =
+            Some(from(json!({"lastBackup": world.snapshot().now})));
+    };
+    backup(&mut world);
+    world.wait(61);
+    world.settle();
+    assert!(world.condition("Ready").starts_with("False AwaitsBackup"));
+    assert_eq!(on_new(&world), 0);
+    backup(&mut world);
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(on_new(&world), 3);
+}
+
+#[test]
+fn the_way_back_is_open_exactly_until_the_point() {
+    for (point, open_with) in [("firstMember", 0), ("lastMember", 2)] {
+        for up in 0..=3 {
+            let mut world = ready();
+            upgrade(&mut world, point);
+            world.step();
+            world.approve_held();
+            // The next one finds no node with its new pod.
+            world.unschedulable.extend(
+                ["orders-1", "orders-2", "orders-0"]
+                    .get(up)
+                    .map(|it| (*it).to_owned()),
+            );
+            world.settle();
+            assert_eq!(
+                on_new(&world),
+                3.min(up + 1),
+                "it stops at the first bad member"
+            );
+            revert(&mut world, Shape::Quorum);
+            world.unschedulable.clear();
+            assert_eq!(world.refusals().is_empty(), up <= open_with, "{point} {up}");
+            world.settle();
+            assert_eq!(on_new(&world), if up <= open_with { 0 } else { 3 });
+        }
+    }
+}
+
+#[test]
+fn the_last_step_runs_once_after_its_approval_whenever_the_operator_dies() {
+    for acts in 1..4 {
+        let mut world = ready();
+        upgrade(&mut world, "upgradeStep");
+        world.settle_with_crashes(acts);
+        assert_eq!((on_new(&world), steps(&world)), (3, 0));
+        assert!(world.condition("Ready").starts_with("True"));
+        let mut back = world.clone();
+        revert(&mut back, Shape::Quorum);
+        assert_eq!(back.settle().activities, []);
+        assert_eq!((on_new(&back), steps(&back)), (0, 0));
+
+        world.approve_held();
+        world.until("the step is asked for", |world| steps(world) == 1);
+        let mut back = world.clone();
+        revert(&mut back, Shape::Quorum);
+        assert!(back.refusals()[0].contains("passed its point of no return"));
+        world.settle_with_crashes(acts);
+        assert_eq!((world.settle().activities, steps(&world)), (vec![], 1));
+    }
+}
+
+#[test]
+fn a_lost_status_forgets_no_upgrade() {
+    let mut world = ready();
+    upgrade(&mut world, "upgradeStep");
+    world.settle();
+    world.database.status = None;
+    world.settle();
+    assert!(
+        world
+            .condition("Progressing")
+            .starts_with("False AwaitsApproval")
+    );
+}
+
+#[test]
+fn neither_a_stop_nor_new_volumes_for_an_old_name_get_around_the_approval() {
+    let mut world = ready();
+    world.edit(json!({"stopped": true}));
+    upgrade(&mut world, "firstMember");
+    world.settle();
+    world.edit(json!({"stopped": false}));
+    world.settle();
+    assert_eq!(on_new(&world), 0);
+    world.recreate(json!({"members": 3, "version": "1.3.0"}));
+    assert!(world.refusals()[0].contains("taken back with the version that wrote them"));
+}
+
+#[test]
+fn what_the_image_forbids_is_refused_before_and_amid_an_upgrade() {
+    for is_amid in [false, true] {
+        let mut world = ready();
+        upgrade(&mut world, "upgradeStep");
+        if is_amid {
+            world.until("one is new", |world| on_new(world) == 1);
+        }
+        world.edit(json!({"members": 5}));
+        world.settle();
+        assert!(world.condition("Ready").starts_with("False UpgradeForbids"));
+        assert_eq!(
+            (world.members().len(), on_new(&world)),
+            (3, if is_amid { 3 } else { 0 })
+        );
+    }
+}
+
+fn class(versions: &Value) -> backlot_api::Shared<DatabaseClass> {
+    let inspected =
+        |it: &Value| json!({"version": it["version"], "image": "", "engineVersion": it["version"]});
+    let inspected: Vec<_> = versions.as_array().unwrap().iter().map(inspected).collect();
+    from(json!({"metadata": {}, "spec": {"versions": versions}, "status": {"versions": inspected}}))
+}
+
+#[test]
+fn a_skipped_version_is_refused_with_the_steps_between() {
+    let mut world = ready();
+    let versions =
+        ["1", "1.3.0", "1.3.4", "1.10.1", "2.0.0"].map(|it| json!({"version": it, "image": ""}));
+    world.class = Some(class(&json!(versions)));
+    go_to(
+        &mut world,
+        "2.0.0",
+        &json!({"ranges": [{"from": "1.10", "pointOfNoReturn": "none"}]}),
+    );
+    assert_eq!(
+        world.refusals(),
+        [
+            "UpgradeNotSupported: spec.version: 1.2.3 → 2.0.0 refused: it takes over from 1.10 only, so go by 1.3.4, then 1.10.1 \
+          first. Set spec.version back to 1"
+        ]
+    );
+}
+
+#[test]
+fn a_database_behind_its_class_is_told_the_command() {
+    let mut world = ready();
+    let version = |name: &str, mark: &str| json!({"version": name, "image": "", mark: true});
+    for (versions, said) in [
+        (json!([version("1", "-")]), "True UpToDate"),
+        (
+            json!([version("1", "default"), version("2", "-")]),
+            "True UpToDate",
+        ),
+        (
+            json!([
+                version("1", "-"),
+                version("2", "-"),
+                version("3", "deprecated")
+            ]),
+            "False NewerVersion: the class's default is 2: kubectl patch db orders",
+        ),
+        (
+            json!([version("1", "deprecated"), version("2", "-")]),
+            "False Deprecated",
+        ),
+    ] {
+        world.class = Some(class(&versions));
+        world.step();
+        assert!(
+            world.condition("UpToDate").starts_with(said),
+            "{}",
+            world.condition("UpToDate")
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! What people see of the world, and do in it beside editing the spec.
+
+use backlot_api::Operation;
+use backlot_api::database::MemberRecord;
+use backlot_core::acts::{self, Facts, Step};
+use backlot_core::preview::Preview;
+use backlot_core::validate;
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::{NAME, World, from};
+
+impl World {
+    /// What `backlot plan` would show.
+    pub fn preview(&self) -> Preview {
+        validate::preview(&self.snapshot()).unwrap()
+    }
+
+    /// Approves a plan.
+    pub fn approve(&mut self, hash: &str) {
+        let annotations = self.database.annotations_mut();
+        annotations.insert(backlot_api::labels::APPROVED.into(), hash.into());
+        self.touch_database();
+    }
+
+    /// Approves the plan that waits.
+    pub fn approve_held(&mut self) {
+        let held = self.database.status.as_ref().unwrap().plan.clone();
+        self.approve(&held.unwrap().hash);
+    }
+
+    /// An Operation that is made now.
+    pub fn order(&mut self, mut spec: Value) -> Operation {
+        let name = format!("act-{:04}", self.next());
+        spec["database"] = json!(NAME);
+        from(
+            json!({"metadata": {"name": name, "uid": name, "creationTimestamp": self.now}, "spec": spec}),
+        )
+    }
+
+    /// One step of an Operation, as `crates/operator` takes it; answers it, and how it stands.
+    pub fn act(&mut self, operation: &mut Operation, others: &[&Operation]) -> (Step, String) {
+        let snapshot = self.snapshot();
+        let wanted = validate::routed(&snapshot);
+        let database = Some((&snapshot, wanted.as_ref()));
+        let step = acts::step(
+            Facts {
+                database,
+                others,
+                trouble: None,
+                now: snapshot.now,
+            },
+            operation,
+        );
+        operation.status = Some(step.status.clone());
+        if step.order.is_some() {
+            self.database.status.clone_from(&step.order);
+            self.touch_database();
+        }
+        let last = step.status.conditions.last().unwrap();
+        let said = format!("{} {}: {}", last.status, last.reason, last.message);
+        (step, said)
+    }
+
+    /// Steps until an Operation is over; answers how it ended.
+    pub fn carry_through(&mut self, operation: &mut Operation) -> String {
+        for _ in 0..200 {
+            let (_, said) = self.act(operation, &[]);
+            if operation.is_over() {
+                return said;
+            }
+            self.step();
+        }
+        panic!(
+            "not over: {:?}\n{}",
+            operation.status,
+            self.condition("Progressing")
+        );
+    }
+
+    /// Names of all members.
+    pub fn names(&self) -> Vec<String> {
+        self.members()
+            .into_iter()
+            .map(|member| member.name)
+            .collect()
+    }
+
+    /// A condition's `status reason: message`.
+    pub fn condition(&self, kind: &str) -> String {
+        let status = self.database.status.as_ref().unwrap();
+        let condition = status
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == kind)
+            .unwrap();
+        format!(
+            "{} {}: {}",
+            condition.status, condition.reason, condition.message
+        )
+    }
+
+    /// Whether the Database waits for its volumes to be deleted.
+    pub fn has_finalizer(&self) -> bool {
+        self.database
+            .finalizers()
+            .iter()
+            .any(|known| known == backlot_api::labels::FINALIZER)
+    }
+
+    /// Records of every member.
+    pub fn members(&self) -> Vec<MemberRecord> {
+        let groups = self
+            .database
+            .status
+            .iter()
+            .flat_map(|status| &status.groups);
+        groups.flat_map(|group| group.members.clone()).collect()
+    }
+
+    /// States of the only group's members, e.g. `0:joined 1:new`.
+    pub fn records(&self) -> String {
+        let members = self.members();
+        let states = members.iter().map(|member| {
+            let state = serde_json::to_value(member.state).unwrap();
+            format!("{}:{}", member.ordinal, state.as_str().unwrap())
+        });
+        states.collect::<Vec<_>>().join(" ")
+    }
+}

@@ -1,0 +1,319 @@
+//! The scenarios of docs/acceptance.md. All types that are named go through each together, under writes.
+
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::faults::{fill, shell};
+use backlot_e2e::kubectl::{Kubectl, wait_for};
+use backlot_e2e::load::Load;
+use backlot_standard::changes::Forbidden;
+use serde_json::{Value, json};
+
+/// Environment variable: only scenarios that have one of these words in their name, with commas between.
+const ONLY: &str = "BACKLOT_E2E_SCENARIOS";
+const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+
+type Scenario = fn(&Scene, &mut [Load]) -> Result<()>;
+
+const SCENARIOS: [(&str, Scenario); 7] = [
+    ("volume to full", volume_to_full),
+    ("node dies during a resize", node_dies_during_a_resize),
+    ("all nodes rebooted", all_nodes_rebooted),
+    ("cordon and delete", cordon_and_delete),
+    ("rolling reboot", rolling_reboot),
+    (
+        "scale, upgrade and reconfigure, operator killed",
+        everything_at_once,
+    ),
+    ("1 GiB more a hundred times", a_hundred_times_more),
+];
+
+#[test]
+fn no_scenario_loses_a_confirmed_write() -> Result<()> {
+    let Some(scene) = scene("accept")? else {
+        return Ok(());
+    };
+    let mut loads = vec![];
+    for profile in profiles()? {
+        let class = scene.class_with_two_versions(&profile)?;
+        loads.push(Load::new(
+            &scene,
+            &profile,
+            &json!({"class": class, "version": "old"}),
+        )?);
+    }
+    let only = std::env::var(ONLY).unwrap_or_default();
+    for (name, scenario) in SCENARIOS
+        .iter()
+        .filter(|(name, _)| only.split(',').any(|word| name.contains(word)))
+    {
+        let begun = Instant::now();
+        each(&mut loads, |load| load.begin().map(drop))?;
+        scenario(&scene, &mut loads).context(*name)?;
+        each(&mut loads, |load| load.end(name, begun)).context(*name)?;
+    }
+    scene.clean_up()
+}
+
+/// Does something with all at once.
+fn each(loads: &mut [Load], act: impl Fn(&mut Load) -> Result<()> + Sync) -> Result<()> {
+    let act = &|load: &mut Load| act(load).with_context(|| load.database.story());
+    scope(|threads| {
+        let all: Vec<_> = loads
+            .iter_mut()
+            .map(|load| threads.spawn(move || act(load)))
+            .collect();
+        all.into_iter()
+            .try_for_each(|it| it.join().map_err(|_| anyhow!("a thread panicked"))?)
+    })
+}
+
+fn volumes_have(load: &Load, size: &str) -> Result<()> {
+    wait_for(&format!("volumes of {size}"), LIMIT, || {
+        let sizes = load
+            .list("pvc")?
+            .into_iter()
+            .map(|claim| claim["status"]["capacity"]["storage"].clone());
+        let sizes: Vec<Value> = sizes.collect();
+        ensure!(sizes.iter().all(|it| it == size), "they have {sizes:?}");
+        Ok(Some(()))
+    })
+}
+
+/// One volume has no room, and its engine is killed. All grow by one step, and by no more.
+fn volume_to_full(_: &Scene, loads: &mut [Load]) -> Result<()> {
+    each(loads, |load| {
+        let database = &load.database;
+        let member = database.members()?.pop().context("no member")?;
+        let ballast = fill(database, &member)?;
+        database.edit(&json!({"storage": {"autoGrow": {"step": "512Mi", "max": "4Gi"}}}))?;
+        volumes_have(load, "1Gi")?;
+        database.wait_ready(load.members)?;
+        volumes_have(load, "1Gi")?;
+        shell(database, &member, &format!("rm {ballast}"))?;
+        database.edit(&json!({"storage": {"autoGrow": null, "size": "1Gi"}}))
+    })
+}
+
+/// Until Kubernetes has noticed, and the Databases too.
+fn reboot(scene: &Scene, nodes: &[&str]) -> Result<()> {
+    nodes.iter().try_for_each(|node| scene.kill_node(node))?;
+    sleep(Duration::from_secs(25));
+    nodes.iter().try_for_each(|node| scene.restore_node(node))?;
+    // What status says is of before as long as no operator runs.
+    let operator = Kubectl::new("backlot-system");
+    operator.run(&[
+        "wait",
+        "nodes",
+        "--all",
+        "--for=condition=Ready",
+        "--timeout=120s",
+    ])?;
+    operator
+        .run(&[
+            "rollout",
+            "status",
+            "deployment/backlot-operator",
+            "--timeout=180s",
+        ])
+        .map(drop)
+}
+
+/// Until every member says so itself, and then the Database.
+fn is_whole(load: &Load) -> Result<()> {
+    wait_for("every member serves", LIMIT, || {
+        let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
+        let members = seen.as_object().context("no members")?.values();
+        let ready = members.filter(|it| it["status"]["health"]["ready"] == true);
+        Ok((ready.count() == load.members as usize).then_some(()))
+    })?;
+    load.database.wait_ready(load.members)
+}
+
+fn node_dies_during_a_resize(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+    each(loads, |load| {
+        let memory = format!("{}Mi", load.memory(64)?);
+        load.database
+            .edit(&json!({"resources": {"memory": memory}, "storage": {"size": "1280Mi"}}))?;
+        load.wait_for_reason(&["VolumeGrowing", "Updating", "Resizing"])
+    })?;
+    reboot(scene, &NODES[1..2])?;
+    each(loads, |load| {
+        is_whole(load)?;
+        volumes_have(load, "1280Mi")?;
+        load.has_memory(load.memory(64)?)
+    })
+}
+
+fn all_nodes_rebooted(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+    sleep(Duration::from_secs(5));
+    reboot(scene, &NODES)?;
+    each(loads, |load| is_whole(load))
+}
+
+/// The member waits for its node, and the others take writes meanwhile.
+fn cordon_and_delete(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+    scene.kubectl.run(&["cordon", NODES[0]])?;
+    let outcome = each(loads, |load| {
+        let (database, members) = (&load.database, load.database.members()?);
+        let member = members
+            .iter()
+            .find(|it| database.node_of(it).is_ok_and(|node| node == NODES[0]));
+        database
+            .kubectl
+            .run(&["delete", "pod", member.context("no member is there")?])?;
+        wait_for("the pod waits", LIMIT, || {
+            Ok(database
+                .condition("Degraded")?
+                .filter(|it| it.1 == "PodNotStarting"))
+        })?;
+        let before = database.written()?.len();
+        wait_for("a write", Duration::from_mins(2), || {
+            Ok((database.written()?.len() > before).then_some(()))
+        })
+    });
+    scene.kubectl.run(&["uncordon", NODES[0]])?;
+    outcome
+}
+
+fn rolling_reboot(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+    for node in NODES {
+        reboot(scene, &[node])?;
+        each(loads, |load| is_whole(load))?;
+    }
+    Ok(())
+}
+
+/// One edit; two where the image forbids new members during an upgrade.
+fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
+    let is_forbidden = |load: &Load| {
+        load.database
+            .profile
+            .offers
+            .upgrade
+            .forbids
+            .contains(&Forbidden::Membership)
+    };
+    each(loads, |load| {
+        let profile = load.database.profile.clone();
+        let settings = profile.live.iter().chain(&profile.restart);
+        let config: serde_json::Map<_, _> = settings
+            .map(|(key, value)| (key.clone(), json!(value)))
+            .collect();
+        load.database
+            .edit(&json!({"version": "new", "members": profile.grown, "config": config}))?;
+        if is_forbidden(load) {
+            load.wait_for_reason(&["UpgradeForbids"])?;
+            load.database.edit(&json!({"members": load.members}))?;
+        }
+        Ok(())
+    })?;
+    // Whenever a member has taken the new image up.
+    let (operator, mut killed_at) = (Kubectl::new("backlot-system"), vec![]);
+    wait_for("every upgrade has begun", LIMIT, || {
+        let is_updating = |load: &Load| {
+            Ok(load.database.get()?["status"]["groups"]
+                .to_string()
+                .contains("\"Update\""))
+        };
+        for load in loads.iter() {
+            let is_at_it: Result<bool> = is_updating(load);
+            if !killed_at.contains(&load.database.name) && is_at_it? {
+                operator.run(&[
+                    "delete",
+                    "pods",
+                    "-l",
+                    "app.kubernetes.io/name=backlot-operator",
+                    "--force",
+                    "--grace-period=0",
+                ])?;
+                killed_at.push(load.database.name.clone());
+            }
+        }
+        Ok((killed_at.len() == loads.len()).then_some(()))
+    })?;
+    each(loads, |load| {
+        load.approve_all()?;
+        load.members = load.database.profile.grown;
+        load.database.edit(&json!({"members": load.members}))?;
+        load.order("wait", &[])?;
+        load.database.wait_true("UpToDate")?;
+        let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
+        for (key, value) in load
+            .database
+            .profile
+            .live
+            .iter()
+            .chain(&load.database.profile.restart)
+        {
+            let mut members = seen.as_object().context("no members")?.values();
+            ensure!(
+                members.all(|it| it["status"]["config"]["applied"][key] == *value),
+                "{key} is not in force"
+            );
+        }
+        Ok(())
+    })
+}
+
+/// An edit a second, however far volumes are. No member restarts.
+fn a_hundred_times_more(_: &Scene, loads: &mut [Load]) -> Result<()> {
+    each(loads, |load| {
+        let before = load.containers()?;
+        for gib in 2..=101 {
+            load.database
+                .edit(&json!({"storage": {"size": format!("{gib}Gi")}}))?;
+            sleep(Duration::from_secs(1));
+        }
+        volumes_have(load, "101Gi")?;
+        ensure!(load.containers()? == before, "a member was restarted");
+        Ok(())
+    })
+}
+
+/// Of the types that are small enough for one machine to have twenty.
+#[test]
+fn twenty_databases_are_changed_at_once() -> Result<()> {
+    let mut types = profiles()?;
+    types.retain(backlot_e2e::profile::Profile::is_quick);
+    let Some(scene) = scene("twenty")?.filter(|_| !types.is_empty()) else {
+        return Ok(());
+    };
+    let mut all = vec![];
+    for (number, profile) in (0..20).zip(types.iter().cycle()) {
+        let (database, members) = (
+            Database::new(&scene.kubectl, &format!("db{number}"), profile),
+            if number < 3 { 3 } else { 1 },
+        );
+        scene
+            .kubectl
+            .apply(&database.manifest(members).to_string())?;
+        all.push((database, members));
+    }
+    let client = scene.image("client")?;
+    for (database, members) in &all {
+        database.wait_ready(*members)?;
+        database.start_client(&client)?;
+        database.write(1, 10)?;
+    }
+    let begun = Instant::now();
+    for (database, _) in &all {
+        database.edit(
+            &json!({"placement": {"podLabels": {"wave": "2"}}, "storage": {"size": "640Mi"}}),
+        )?;
+    }
+    all.iter()
+        .try_for_each(|(database, members)| database.wait_ready(*members))?;
+    println!(
+        "twenty databases were changed in {} s",
+        begun.elapsed().as_secs()
+    );
+    let members: u32 = all.iter().map(|(_, members)| members).sum();
+    ensure!(scene.kubectl.list("pods", "wave=2")?.len() == members as usize);
+    all.iter()
+        .try_for_each(|(database, _)| database.verify(1, 10))?;
+    scene.clean_up()
+}

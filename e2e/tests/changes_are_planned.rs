@@ -1,0 +1,125 @@
+//! What `backlot plan` says is what happens, when it is allowed to; and every command works on a real Database.
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::faults::shell;
+use backlot_e2e::load::Load;
+use backlot_standard::changes::Resource;
+use serde_json::{Value, json};
+
+#[test]
+fn a_plan_is_shown_approved_and_carried_out_in_its_window() -> Result<()> {
+    for profile in profiles()? {
+        let Some(scene) = scene(&format!("plan-{}", profile.class))? else {
+            return Ok(());
+        };
+        let spec = json!({"resources": {"memory": profile.memory, "cpu": "600m"}});
+        let mut load = Load::new(&scene, &profile, &spec)?;
+        load.during("commands", |it| commands(it))?;
+        load.during("more CPU and memory", |it| resize(it))?;
+        load.during("a plan, approved, in its window", |it| plan(it))?;
+        scene.clean_up()?;
+    }
+    Ok(())
+}
+
+fn commands(load: &Load) -> Result<()> {
+    let (name, profile) = (&load.database.name, &load.database.profile);
+    for (command, part) in [
+        ("status", "% used"),
+        ("top", "Mi of "),
+        ("events", "joined"),
+        ("logs", "[pod/"),
+    ] {
+        let said = load.order(command, &[])?;
+        ensure!(said.contains(part), "{command} says: {said}");
+    }
+    if let Some([input, part]) = &profile.shell {
+        let said = load.backlot("connect", &[name], &format!("{input}\n"))?;
+        ensure!(said.contains(part), "the shell says: {said}");
+    }
+    for task in &profile.offers.tasks {
+        ensure!(
+            load.order("maintain", &[&task.name])?
+                .contains("was done on")
+        );
+    }
+    let unknown = load.order("maintain", &["nothing"]);
+    ensure!(unknown.is_err_and(|error| error.to_string().contains("there is no nothing")));
+    Ok(())
+}
+
+fn resize(load: &Load) -> Result<()> {
+    let (database, before) = (&load.database, load.containers()?);
+    let takes = |what| database.profile.offers.resize.contains(&what);
+    let mib = load.memory(if takes(Resource::Memory) { 32 } else { 0 })?;
+    database.edit(&json!({"resources": {"cpu": "700m", "memory": format!("{mib}Mi")}}))?;
+    load.order("wait", &[])?;
+    load.has_memory(mib)?;
+    for member in database.members()? {
+        let quota = shell(
+            database,
+            &member,
+            "cat /sys/fs/cgroup/cpu.max 2>/dev/null || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us",
+        )?;
+        ensure!(quota.starts_with("70000"), "{member} has {quota}");
+    }
+    ensure!(
+        (load.containers()? == before) == takes(Resource::Cpu),
+        "who restarts is not as the manifest says"
+    );
+    Ok(())
+}
+
+fn plan(load: &Load) -> Result<()> {
+    let (database, before) = (&load.database, load.containers()?);
+    let mut object = database.manifest(load.members);
+    object["spec"]["config"] = json!({"no-such-key": "1"});
+    let refused = load.backlot("apply", &["-f", "-"], &object.to_string());
+    ensure!(refused.is_err_and(|error| error.to_string().contains("would be refused")));
+    ensure!(
+        database.get()?["spec"]["config"].is_null(),
+        "it was applied"
+    );
+
+    object["spec"]["config"] = json!({});
+    object["spec"]["placement"] = json!({"podLabels": {"team": "shop"}, "spread": "Zones"});
+    object["spec"]["changes"] =
+        json!({"approval": "Manual", "window": {"schedule": "0 0 29 2 *", "duration": "1m"}});
+    println!(
+        "{}",
+        load.backlot("plan", &["-f", "-"], &object.to_string())?
+    );
+    let plan: Value = serde_json::from_str(&load.backlot(
+        "plan",
+        &["-f", "-", "-o", "json"],
+        &object.to_string(),
+    )?)?;
+    let held = load.backlot("apply", &["-f", "-", "--wait"], &object.to_string());
+    ensure!(held.is_err_and(|error| error.to_string().contains("exit status: 4")));
+    let hash = &plan[0]["approval"];
+    ensure!(
+        database.get()?["status"]["plan"]["hash"] == *hash,
+        "the operator has another plan"
+    );
+    let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": hash}}});
+    database
+        .kubectl
+        .patch("database", &database.name, &approval)?;
+    load.wait_for_reason(&["WindowClosed"])?;
+    ensure!(load.containers()? == before, "a member did not wait");
+
+    database.edit(&json!({"changes": {"window": {"schedule": "* * * * *"}}}))?;
+    load.order("wait", &[])?;
+    let mut pods = load.list("pods")?;
+    ensure!(
+        pods.iter()
+            .all(|pod| pod["metadata"]["labels"]["team"] == "shop")
+    );
+    pods.sort_by_key(|pod| pod["metadata"]["creationTimestamp"].to_string());
+    let done: Vec<_> = pods.iter().map(|pod| &pod["metadata"]["name"]).collect();
+    let steps = plan[0]["steps"].as_array().context("no steps")?;
+    let planned: Vec<_> = steps.iter().map(|step| &step["member"]).collect();
+    ensure!(done == planned, "{done:?} restarted, not {planned:?}");
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! Members go from one real version of their engine to another under writes; back as long as the image says that they can.
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::database::LIMIT;
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::load::Load;
+use backlot_standard::changes::PointOfNoReturn;
+use serde_json::json;
+
+#[test]
+fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
+    for profile in profiles()? {
+        let Some([old, new]) = &profile.upgrade else {
+            println!("{}: skipped, it has one version", profile.class);
+            continue;
+        };
+        let Some(scene) = scene("versions")? else {
+            return Ok(());
+        };
+        let class = scene.class_with_two_versions(&profile)?;
+        let mut load = Load::new(&scene, &profile, &json!({"class": class, "version": "old"}))?;
+        let behind = load
+            .database
+            .condition("UpToDate")?
+            .context("no UpToDate")?;
+        ensure!(
+            behind.1 == "Deprecated" && behind.2.contains("kubectl patch"),
+            "{behind:?}"
+        );
+        let point = profile
+            .offers
+            .upgrade
+            .from(old)
+            .map(|range| range.point_of_no_return);
+        if point != Some(PointOfNoReturn::FirstMember) {
+            load.during("begun and taken back", |it| {
+                take_back(it, point, [old, new])
+            })?;
+        }
+        load.during(&format!("{old} → {new}"), |load| {
+            load.database.edit(&json!({"version": "new"}))?;
+            let approvals = load.approve_all()?;
+            let is_final = point.is_some_and(|it| it != PointOfNoReturn::None);
+            ensure!(
+                approvals == usize::from(is_final) || point == Some(PointOfNoReturn::LastMember),
+                "{approvals} approvals"
+            );
+            runs(load, new)?;
+            load.database.wait_true("UpToDate").map(drop)
+        })?;
+        load.database.edit(&json!({"version": "old"}))?;
+        if point == Some(PointOfNoReturn::None) {
+            load.during("back after it", |load| {
+                load.order("wait", &[]).and_then(|_| runs(load, old))
+            })?;
+        } else {
+            ensure!(
+                load.order("wait", &[])
+                    .is_err_and(|error| error.to_string().contains("Refused"))
+            );
+            runs(&load, new)?;
+        }
+        scene.clean_up()?;
+    }
+    Ok(())
+}
+
+fn versions(load: &Load) -> Result<Vec<String>> {
+    let pods = load.list("pods")?;
+    let ready = pods
+        .iter()
+        .filter(|pod| pod["status"]["containerStatuses"][0]["ready"] == true);
+    let versions =
+        ready.filter_map(|pod| pod["metadata"]["labels"]["app.kubernetes.io/version"].as_str());
+    Ok(versions.map(str::to_owned).collect())
+}
+
+fn runs(load: &Load, version: &str) -> Result<()> {
+    wait_for(&format!("all on {version}"), LIMIT, || {
+        Ok((versions(load)? == vec![version; load.members as usize]).then_some(()))
+    })
+}
+
+fn take_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 2]) -> Result<()> {
+    let database = &load.database;
+    database.edit(&json!({"version": "new"}))?;
+    if point == Some(PointOfNoReturn::LastMember) {
+        load.wait_for_reason(&["AwaitsApproval"])?;
+        let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": database.get()?["status"]["plan"]["hash"]}}});
+        database
+            .kubectl
+            .patch("database", &database.name, &approval)?;
+    }
+    if point == Some(PointOfNoReturn::UpgradeStep) {
+        load.wait_for_reason(&["AwaitsApproval"])?;
+        runs(load, new)?;
+    } else {
+        wait_for("a member on the new version", LIMIT, || {
+            Ok(versions(load)?.contains(new).then_some(()))
+        })?;
+    }
+    database.edit(&json!({"version": "old"}))?;
+    load.order("wait", &[])?;
+    runs(load, old)
+}
