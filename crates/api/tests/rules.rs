@@ -42,8 +42,8 @@ fn what_volumes_were_made_with_stays() {
         (class("acme"), class("other"), "spec.class is immutable"),
         (
             class("acme"),
-            storage(json!({"className": "fast"})),
-            "spec.storage.className is immutable",
+            json!({"class": "acme", "placement": {"zoneLabel": "rack"}}),
+            "spec.placement.zoneLabel is immutable",
         ),
         (
             class("acme"),

@@ -33,7 +33,13 @@ pub(crate) fn groups<'a>(
         };
         let mut changed = record.clone();
         let volume_bytes = volumes::size_for_new_pods(snapshot, wanted, record);
-        let revision = revision::want(wanted, component, volume_bytes, &mut changed);
+        let revision = revision::want(
+            &snapshot.objects,
+            wanted,
+            component,
+            volume_bytes,
+            &mut changed,
+        );
         changed.shrinks_volumes |= component.shrinks_volumes;
         let revisions = changed.revisions.clone();
         next.push(changed);

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::changes::{PointOfNoReturn, line};
-use backlot_standard::config::Apply;
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde::Serialize;
 
 pub use crate::change::point_of_no_return;
-use crate::change::{self, Misplacement};
+use crate::change::{self, Misplacement, is_live};
 use crate::cluster::Group;
 use crate::groups::groups;
 use crate::quantity::show_bytes;
@@ -192,10 +191,7 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
             .map(|it| &it.config.applied)
             .or(followed.map(|it| &it.config))
             .unwrap_or(config);
-        let keys = applied.keys().chain(config.keys());
-        let changed =
-            keys.filter(|key| applied.get(*key) != config.get(*key) && !is_live(wanted, key));
-        changed.map(|key| (key, applied.get(key))).collect()
+        change::restarts_for(group, applied)
     };
     let durability = before.is_some_and(|it| it.durability != wanted.durability)
         && !wanted.has(Verb::Reconfigure)
@@ -250,12 +246,6 @@ fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<Strin
 
 fn component<'a>(wanted: &'a Wanted, name: &str) -> Option<&'a WantedComponent> {
     wanted.components.iter().find(|it| it.declared.name == name)
-}
-
-fn is_live(wanted: &Wanted, key: &str) -> bool {
-    // A key that the image does not know any more is not told to it.
-    let setting = wanted.manifest.config.get(key);
-    setting.is_none_or(|it| it.apply == Apply::Live && wanted.has(Verb::Reconfigure))
 }
 
 /// Every difference that members notice, in words.

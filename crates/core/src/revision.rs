@@ -3,16 +3,18 @@
 //! Invariant: every difference between the wanted revision and a member's own is either carried out
 //! or told; there is no third way.
 
-use backlot_api::database::{GroupStatus, Placement, Revision};
+use backlot_api::database::{GroupStatus, MemberRecord, Placement, Revision};
 use backlot_standard::changes::Resource;
 
+use crate::pods;
 use crate::quantity::show_bytes;
-use crate::snapshot::UsableImage;
+use crate::snapshot::{Objects, UsableImage};
 use crate::wanted::{Wanted, WantedComponent};
 
 /// The number of the revision that members are to run; enters it into the record when it is new.
-/// Revisions that nobody runs are dropped. `volume_bytes` is what volumes get only by new pods.
+/// Revisions that neither a record nor a pod names are dropped. `volume_bytes` is what volumes get only by new pods.
 pub(crate) fn want(
+    objects: &Objects,
     wanted: &Wanted,
     component: &WantedComponent,
     volume_bytes: u64,
@@ -34,10 +36,12 @@ pub(crate) fn want(
     };
     let number = enter(new, group);
     let runs = |known: &Revision| {
-        group
-            .members
-            .iter()
-            .any(|member| member.revision == known.number)
+        // A record is ahead of its pod while that is replaced.
+        let names = |member: &MemberRecord| {
+            member.revision == known.number
+                || objects.pod(&member.name).map(pods::revision) == Some(known.number)
+        };
+        group.members.iter().any(names)
     };
     group
         .revisions

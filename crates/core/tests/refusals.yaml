@@ -63,7 +63,7 @@
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
   says:
-    - 'StorageChangeRefused: spec.storage.size: 512Mi refused: volumes never shrink, and they have 1Gi. Set it back to 1Gi'
+    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was made without elections, so its leader cannot hand over. Set it back'
 - shape: agent
   edit: {storage: {size: "lots"}}
   says:

@@ -27,7 +27,7 @@ use crate::context::Operator;
 use crate::quota;
 
 /// Rounds of questions for one plan.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 6;
 
 /// Plans, with the answers of members to what the plan wants to know.
 pub(crate) async fn plan<A: Agents>(

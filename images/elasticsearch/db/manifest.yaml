@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.5"
 engine: elasticsearch
 version: 8.19.21
 # The leader is the elected master. Without members of `master`, those of `data` are eligible.
@@ -29,6 +29,14 @@ binding:
   passwordSecret: app
   uri: "http://{username}:{password}@{host}:{port}"
   extra: {hosts: "{hosts}"}
+  shell: [/db/lib/console]
+upgrade:
+  ranges:
+    - from: "8.18"
+      pointOfNoReturn: firstMember
+      why: A member marks its volume at its first start, and older versions refuse that volume.
+  order: [data, coordinating, master]
+  forbids: [membership]  # shards do not move from a newer member to an older one
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
 security: {uid: 10001, scratch: [/tmp]}  # the server loads its own guard over a socket there

@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.5"
 engine: etcd
 version: 3.4.23
 components:
@@ -28,6 +28,14 @@ binding:
   passwordSecret: app
   uri: "{members}"
   member: "http://{host}:{port}"
+  shell: [/db/lib/shell]
+# For a build of this folder with etcd 3.5.
+upgrade:
+  ranges:
+    - from: "3.4"
+      pointOfNoReturn: lastMember
+      why: When all members run 3.5 the cluster raises its version by itself, and 3.4 refuses it.
+  forbids: [membership]
 # A restarted member opens its client port only when it has found a quorum.
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}

@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.5"
 engine: opensearch
 version: 2.19.4
 components: [{name: data, minimumMemoryBytes: 671088640, members: {min: 1, default: 3, max: 9}}]
@@ -20,6 +20,13 @@ binding:
   passwordSecret: app
   uri: "http://{username}:{password}@{host}:{port}"
   extra: {hosts: "{hosts}"}
+  shell: [/db/lib/console]
+upgrade:
+  ranges:
+    - from: "2.11"
+      pointOfNoReturn: firstMember
+      why: A member marks its volume at its first start, and older versions refuse that volume.
+  forbids: [membership]  # shards do not move from a newer member to an older one
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
 security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there

@@ -33,7 +33,9 @@ pub(crate) use moving::why_nobody_moves;
 pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
 pub(crate) use sizing::{grow, resize};
-pub(crate) use turns::{component_rank, differences_of, in_turn, is_resizable};
+pub(crate) use turns::{
+    component_rank, differences_of, in_turn, is_live, is_resizable, restarts_for,
+};
 pub(crate) use upgrading::note_upgrade;
 pub use upgrading::point_of_no_return;
 

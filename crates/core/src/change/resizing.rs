@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::Progress;
 use super::restarting::{Obstacle, is_next_pod_taken};
-use super::turns::{describe, in_turn, is_resizable};
+use super::turns::{describe, in_turn, is_resizable, restarts_for};
 use crate::build::{self, Kind};
 use crate::cluster::Group;
 use crate::plan::{Event, Plan, Target, Write};
@@ -45,9 +45,10 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     let is_restart = |it: &Change| matches!(it.kind, ChangeKind::Restart | ChangeKind::Update);
     let can = |member: &&MemberRecord| {
         // One that restarts anyway does so with its new pod.
-        let stays_up = group
-            .status(&member.name)
-            .is_some_and(|it| it.config.pending_restart.is_empty());
+        let stays_up = group.status(&member.name).is_some_and(|it| {
+            it.config.pending_restart.is_empty()
+                && restarts_for(group, &it.config.applied).is_empty()
+        });
         member.state == MemberState::Joined
             && group.is_healthy(&member.name)
             && stays_up

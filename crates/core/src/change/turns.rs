@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::{MemberRecord, Revision};
-use backlot_standard::config::RoleOrder;
+use backlot_standard::config::{Apply, RoleOrder};
 use backlot_standard::manifest::RollOrder;
+use backlot_standard::verb::Verb;
 
 use crate::cluster::Group;
 use crate::reason::{Activity, working};
 use crate::revision::{differences, is_resize};
+use crate::wanted::Wanted;
 use crate::{gates, pods};
 
 /// The number of the revision that a member runs: by what its pod says, where others may count on it.
@@ -39,6 +41,24 @@ pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
     changes
         .filter(|it| !it.is_empty())
         .unwrap_or("its new pod".to_owned())
+}
+
+/// Whether the engine takes a setting while it runs. One that its image does not know is not told to it.
+pub(crate) fn is_live(wanted: &Wanted, key: &str) -> bool {
+    let setting = wanted.manifest.config.get(key);
+    setting.is_none_or(|it| it.apply == Apply::Live && wanted.has(Verb::Reconfigure))
+}
+
+/// Settings for which an engine that has `applied` will restart, each with its value in force; before its agent says so.
+pub(crate) fn restarts_for<'a>(
+    group: &'a Group<'_>,
+    applied: &'a BTreeMap<String, String>,
+) -> BTreeMap<&'a String, Option<&'a String>> {
+    let config = &group.component.config;
+    let keys = applied.keys().chain(config.keys());
+    let changed =
+        keys.filter(|key| applied.get(*key) != config.get(*key) && !is_live(group.wanted, key));
+    changed.map(|key| (key, applied.get(key))).collect()
 }
 
 /// Whether a member can take up the wanted revision while it runs.

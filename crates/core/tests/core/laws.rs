@@ -134,7 +134,7 @@ fn happen(world: &mut World, shape: Shape, event: &Event) {
         // Moves need room for one more, and a leader that can hand over.
         Event::Class(_) if shape != Shape::Quorum => {}
         Event::Class(class) => {
-            world.edit(json!({"storage": {"className": format!("class-{class}")}}))
+            world.edit(json!({"storage": {"className": format!("class-{class}")}}));
         }
         Event::Refused => {
             let members = u8::try_from(world.database.spec.members.unwrap_or(0)).unwrap();

@@ -108,8 +108,8 @@ fn another_version_than_runs_is_refused() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeNotSupported: spec.version: 1.2.3 → 2.0.0 refused: this operator takes newer \
-             patch levels only, no other versions yet. Set spec.version back to 1"
+            "UpgradeNotSupported: spec.version: 1.2.3 → 2.0.0 refused: its image takes no data \
+             of another release line. Set spec.version back to 1"
         ]
     );
 }

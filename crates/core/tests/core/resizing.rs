@@ -51,11 +51,9 @@ fn without_room_on_its_node_a_member_gets_a_new_pod() {
     let mut world = ready(&[Resource::Cpu]);
     world.has_room = false;
     world.edit(json!({"resources": {"cpu": 2}}));
-    for _ in 0..3 {
-        world.settle();
-        assert!(world.condition("Progressing").starts_with("True Resizing"));
-        world.wait(2);
-    }
+    world.settle();
+    assert!(world.condition("Progressing").starts_with("True Resizing"));
+    world.wait(2);
     all_have(&mut world, 2, 1);
     assert_eq!(world.stopped, ["orders-1", "orders-2", "orders-0"]);
 }

@@ -102,6 +102,10 @@ def plain(apply):
     return values
 
 
+def seeds():
+    return "\n".join(one["name"] for one in members() if one["state"] != "new")
+
+
 def render():
     limit, given, present = memory(448 << 20), plain("restart"), members()
     # Beside the heap: half as much for the network's buffers, 160 MiB for code and threads, 48 for
@@ -140,7 +144,6 @@ def render():
     for key, value in given.items():
         if value is not None:
             files["elasticsearch.yml"] += f"{key}: {json.dumps(value)}\n"
-    seeds = [one["name"] for one in present if one["state"] != "new"]
-    files["unicast_hosts.txt"] = "\n".join(seeds)
+    files["unicast_hosts.txt"] = seeds()
     files = [{"path": f"{CONFIG}/{name}", "content": text} for name, text in files.items()]
     done(output={"argv": ["/db/lib/start", env["DB_ENGINE_NAME"], *java], "files": files})

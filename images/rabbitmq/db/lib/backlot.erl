@@ -82,6 +82,17 @@ coordinate(Peer, Tries) ->
         _ -> ok
     end.
 
+%% Of two coordinators, the one that stays would lack the majority to drop the other.
+resign([Peer]) ->
+    Name = rabbit_stream_coordinator,
+    case whereis(Name) =:= undefined orelse ra:remove_member({Name, Peer}, {Name, node()}) of
+        true -> ok;
+        {ok, _, _} -> ok;
+        {error, not_member} -> ok;
+        _ -> later("the coordinator of streams does not let this member go yet")
+    end;
+resign(_) -> ok.
+
 %% Ids, nodes and states of all members.
 members(#{<<"members">> := Members}) ->
     [{Id, binary_to_atom(<<"rabbit@", Name/binary>>), State}
@@ -144,6 +155,7 @@ handle(leave, Request) ->
     IsKnown andalso begin
         rabbit:is_running() andalso begin
             strip(node(), running(peers(Request)), false),
+            resign(peers(Request)),
             rabbit:stop(),
             timer:sleep(1000)  % others notice it a moment later
         end,
@@ -277,7 +289,15 @@ strip(Node, Stay, IsLost) ->
     Alone = [Q || Q <- Queues, replicas(Q) -- Stay =:= replicas(Q)],
     Blockers = [blocker(Q, "no other member has it", "empty and delete it") || Q <- Alone],
     IsLost orelse Alone =:= [] orelse throw({22, #{blockers => lists:sublist(Blockers, 10)}}),
+    [is_copied(amqqueue:get_pid(Q)) orelse later([name(Q), " is still being copied"])
+     || Node =:= node(), Q <- Queues, not is_quorum(Q), node(amqqueue:get_pid(Q)) =:= Node],
     [remove(Q, Node) || Q <- Queues -- Alone].
+%% Whether another replica of a stream has what its writer had a moment ago.
+is_copied(Writer) ->
+    {Written, _} = maps:get(node(), osiris_writer:query_replication_state(Writer)),
+    timer:sleep(200),
+    Others = maps:remove(node(), osiris_writer:query_replication_state(Writer)),
+    lists:any(fun({Offset, _}) -> Offset >= Written end, maps:values(Others)).
 remove(Q, Node) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Q),
     Reply = case amqqueue:get_type_state(Q) of

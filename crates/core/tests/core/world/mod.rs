@@ -250,7 +250,7 @@ impl World {
         self.seen = Some(fresh);
         let validation = validate::validate(&snapshot);
         let mut plan = reconcile::plan(&snapshot, &validation);
-        for _ in 0..3 {
+        for _ in 0..6 {
             if plan.questions.is_empty() {
                 break;
             }
@@ -403,6 +403,7 @@ impl World {
                 quiet + 1
             };
             if quiet == 3 {
+                assert_eq!(outcome.plan.questions, []);
                 return outcome.plan;
             }
             last = Some(outcome.plan);
@@ -463,7 +464,7 @@ impl World {
     pub fn plan(&self) -> Plan {
         let mut snapshot = self.snapshot();
         let wanted = validate::check(&snapshot).unwrap();
-        for _ in 0..3 {
+        for _ in 0..6 {
             let questions = reconcile::follow(&snapshot, &wanted).questions;
             self.ask(&mut snapshot, &questions);
         }

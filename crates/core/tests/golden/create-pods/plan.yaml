@@ -171,6 +171,7 @@ objects:
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
+            app.kubernetes.io/component: data
             backlot.dev/cluster-uid: uid-database
         maxSkew: 1
         topologyKey: topology.kubernetes.io/zone
@@ -370,6 +371,7 @@ objects:
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
+            app.kubernetes.io/component: data
             backlot.dev/cluster-uid: uid-database
         maxSkew: 1
         topologyKey: topology.kubernetes.io/zone
@@ -569,6 +571,7 @@ objects:
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
+            app.kubernetes.io/component: data
             backlot.dev/cluster-uid: uid-database
         maxSkew: 1
         topologyKey: topology.kubernetes.io/zone

@@ -17,5 +17,5 @@ plugins.security:
     enforce_hostname_verification: false
     resolve_hostname: false
     pemkey_filepath: peer.pem
-    pemcert_filepath: peer.pem
-    pemtrustedcas_filepath: peer.pem
+    pemcert_filepath: peer.crt
+    pemtrustedcas_filepath: peer.crt
