@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::{Scene, backlot_with};
-use crate::database::{Database, LIMIT};
+use crate::database::{Database, LIMIT, now_milliseconds};
 use crate::kubectl::wait_for;
 use crate::profile::Profile;
 
@@ -107,18 +107,44 @@ impl Load {
         Ok(Instant::now())
     }
 
+    /// Has it write on, if it has ended with its node.
+    pub fn resume(&self) -> Result<()> {
+        let script = r#"flock -n /tmp/writing true || exit 0
+            last=$(tail -n 1 /tmp/written | cut -d ' ' -f 2)
+            [ -z "$last" ] || sed -i "1s/.*/record=$((last + 1))/" /tmp/writer
+            setsid flock /tmp/writing sh /tmp/writer >/dev/null 2>&1 &"#;
+        let client = format!("client-{}", self.database.name);
+        wait_for("the application", LIMIT, || {
+            self.database
+                .kubectl
+                .run(&["exec", &client, "--", "sh", "-c", script])
+                .map(|_| Some(()))
+        })
+    }
+
     /// Waits until it is whole, reads all back, and prints a line.
     pub fn end(&mut self, what: &str, begun: Instant) -> Result<()> {
         let database = &self.database;
         database.wait_ready(self.members)?;
         let seconds = begun.elapsed().as_secs();
-        // The application's node may have been restarted.
-        let written = wait_for("the application", LIMIT, || {
-            database.stop_writing().map(Some)
+        self.resume()?;
+        let whole = now_milliseconds()?;
+        wait_for("a write after it", LIMIT, || {
+            Ok(database
+                .written()?
+                .last()
+                .filter(|it| it.0 > whole)
+                .copied())
         })?;
-        let gap = written
+        let written = database.stop_writing()?;
+        let start = now_milliseconds()? - u64::try_from(begun.elapsed().as_millis())?;
+        let times: Vec<_> = [start]
+            .into_iter()
+            .chain(written.iter().map(|it| it.0))
+            .collect();
+        let gap = times
             .windows(2)
-            .map(|two| two[1].0.saturating_sub(two[0].0))
+            .map(|two| two[1].saturating_sub(two[0]))
             .max();
         self.last = written.last().map_or(self.last, |(_, record)| *record);
         database.verify(1, self.last)?;

@@ -36,6 +36,10 @@ fn no_scenario_loses_a_confirmed_write() -> Result<()> {
     let Some(scene) = scene("accept")? else {
         return Ok(());
     };
+    let only = std::env::var(ONLY).unwrap_or_default();
+    let mut chosen = SCENARIOS.to_vec();
+    chosen.retain(|(name, _)| only.split(',').any(|word| name.contains(word)));
+    ensure!(!chosen.is_empty(), "{ONLY} names no scenario");
     let mut loads = vec![];
     for profile in profiles()? {
         let class = scene.class_with_two_versions(&profile)?;
@@ -45,11 +49,7 @@ fn no_scenario_loses_a_confirmed_write() -> Result<()> {
             &json!({"class": class, "version": "old"}),
         )?);
     }
-    let only = std::env::var(ONLY).unwrap_or_default();
-    for (name, scenario) in SCENARIOS
-        .iter()
-        .filter(|(name, _)| only.split(',').any(|word| name.contains(word)))
-    {
+    for (name, scenario) in &chosen {
         let begun = Instant::now();
         each(&mut loads, |load| load.begin().map(drop))?;
         scenario(&scene, &mut loads).context(*name)?;
@@ -124,6 +124,7 @@ fn reboot(scene: &Scene, nodes: &[&str]) -> Result<()> {
 
 /// Until every member says so itself, and then the Database.
 fn is_whole(load: &Load) -> Result<()> {
+    load.resume()?;
     wait_for("every member serves", LIMIT, || {
         let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
         let members = seen.as_object().context("no members")?.values();
@@ -279,7 +280,11 @@ fn a_hundred_times_more(_: &Scene, loads: &mut [Load]) -> Result<()> {
 fn twenty_databases_are_changed_at_once() -> Result<()> {
     let mut types = profiles()?;
     types.retain(backlot_e2e::profile::Profile::is_quick);
-    let Some(scene) = scene("twenty")?.filter(|_| !types.is_empty()) else {
+    if types.is_empty() {
+        println!("skipped: none of the types is small enough");
+        return Ok(());
+    }
+    let Some(scene) = scene("twenty")? else {
         return Ok(());
     };
     let mut all = vec![];

@@ -98,7 +98,8 @@ fn smaller(load: &Load) -> Result<()> {
         .map(|pod| pod["spec"]["nodeName"].to_string())
         .collect();
     nodes.sort();
-    println!("{nodes:?}");
+    nodes.dedup();
+    ensure!(nodes.len() == pods.len(), "members share a node: {nodes:?}");
     Ok(())
 }
 

@@ -42,10 +42,7 @@ fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
             load.database.edit(&json!({"version": "new"}))?;
             let approvals = load.approve_all()?;
             let is_final = point.is_some_and(|it| it != PointOfNoReturn::None);
-            ensure!(
-                approvals == usize::from(is_final) || point == Some(PointOfNoReturn::LastMember),
-                "{approvals} approvals"
-            );
+            ensure!(approvals == usize::from(is_final), "{approvals} approvals");
             runs(load, new)?;
             load.database.wait_true("UpToDate").map(drop)
         })?;

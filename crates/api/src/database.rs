@@ -261,6 +261,9 @@ pub struct DatabaseStatus {
     /// The plan that waits for an approval or a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<HeldPlan>,
+    /// Hash of the last plan that was approved and begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_approved: Option<String>,
     /// Who led last, and since when.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_leader: Option<LastLeader>,

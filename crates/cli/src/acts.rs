@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use anyhow::{Result, anyhow, ensure};
+use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
 use backlot_core::stopping::is_stopped;
@@ -11,6 +12,17 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::cluster::{Held, LOOK, Named, News, find};
+
+/// Obstacles that need a person, once they have stood for [`PATIENCE`] looks.
+const HOPELESS: [&str; 6] = [
+    "MoveRefused",
+    "SettingsNotApplied",
+    "UpdateRefused",
+    "UpdateStopped",
+    "UpgradeStepFailed",
+    "VolumeResizeFailed",
+];
+const PATIENCE: u32 = 120;
 
 /// Creates an Operation with this act, and waits for its end.
 pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()> {
@@ -65,6 +77,7 @@ pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<
 
 /// Waits until the Database is as its spec says.
 pub async fn wait(client: Client, named: Named) -> Result<()> {
+    let mut hopeless = 0;
     let (mut news, stopped) = (News::default(), named.get(&client).await?.spec.stopped);
     loop {
         let database = named.get(&client).await?;
@@ -76,27 +89,33 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
         let judged = status.filter(|it| it.observed_generation == database.metadata.generation);
         if let Some((status, summary)) = judged.and_then(|it| Some((it, it.summary.clone()?))) {
             let is_done = is_done(&database)?;
-            // An approval changes no generation.
-            let approved = database.annotations().get(labels::APPROVED);
-            let waits = find(&status.conditions, "Progressing")
-                .filter(|it| status.plan.is_some() && it.status == "False");
-            let is_stale = waits.is_some_and(|it| it.reason == "AwaitsApproval")
-                && approved == status.plan.as_ref().map(|it| &it.hash);
-            if is_stale && !stopped {
-                tokio::time::sleep(LOOK).await;
-                continue;
-            }
             news.tell(summary);
-            ensure!(
-                stopped || waits.is_none_or(|it| !it.reason.starts_with("Awaits")),
-                Held
-            );
+            ensure!(stopped || !is_held(&database, status), Held);
+            let obstacle = find(&status.conditions, "Degraded")
+                .filter(|it| it.status == "True" && HOPELESS.contains(&&*it.reason));
+            hopeless = if obstacle.is_some() { hopeless + 1 } else { 0 };
+            ensure!(hopeless < PATIENCE, "it does not go on without you");
+            // An approval changes no generation.
+            let is_done = is_done && (stopped || status.plan.is_none());
             if is_done {
                 return Ok(());
             }
         }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Whether something waits for an approval that is not given, or for a backup.
+fn is_held(database: &Database, status: &DatabaseStatus) -> bool {
+    let approved = database.annotations().get(labels::APPROVED);
+    status
+        .plan
+        .as_ref()
+        .is_some_and(|plan| Some(&plan.hash) != approved)
+        || status
+            .conditions
+            .iter()
+            .any(|it| it.reason == "AwaitsBackup")
 }
 
 /// An error where waiting would be of no use.

@@ -70,12 +70,10 @@ pub fn without_kind(text: &str) -> Result<String> {
 impl Way {
     /// Does something with the cluster. Exit code 0: done. 1: it failed. 3: it takes too long. 4: [`Held`].
     pub fn run<F: Future<Output = Result<()>>>(
-        self,
+        mut self,
         work: impl FnOnce(Client, Kubectl) -> F,
     ) -> ExitCode {
-        let limit = self
-            .timeout
-            .map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs);
+        let limit = self.take_limit();
         let context = self.context.clone();
         let all = async { work(self.client().await?, Kubectl { context }).await };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -96,6 +94,13 @@ impl Way {
                 ExitCode::from(LATE)
             }
         }
+    }
+
+    /// The time that there is, for whoever keeps it.
+    pub fn take_limit(&mut self) -> Duration {
+        self.timeout
+            .take()
+            .map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs)
     }
 
     async fn client(self) -> Result<Client> {

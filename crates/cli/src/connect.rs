@@ -1,6 +1,7 @@
 //! `backlot connect`: the engine's own shell, in a pod that has the binding and nothing else.
 
 use std::io::IsTerminal as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::DatabaseImage;
@@ -10,16 +11,17 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
 use crate::cluster::{LOOK, Named};
 use crate::kubectl::Kubectl;
 
 /// Looks at a pod until it is given up; its image may have to be pulled.
-const LOOKS: u32 = 300;
+const ATTEMPTS: u32 = 300;
 
 /// Arguments of `backlot connect`.
 #[derive(Args, Debug)]
-pub struct Wish {
+pub struct Arguments {
     #[command(flatten)]
     named: Named,
     /// Arguments for the shell, after `--`.
@@ -31,7 +33,8 @@ pub struct Wish {
 pub async fn connect(
     client: Client,
     kubectl: Kubectl,
-    Wish { named, arguments }: Wish,
+    Arguments { named, arguments }: Arguments,
+    limit: Duration,
 ) -> Result<()> {
     let database = named.get(&client).await?;
     let pinned = database.status.as_ref().and_then(|it| it.image.as_deref());
@@ -69,7 +72,7 @@ pub async fn connect(
         signal(SignalKind::terminate())?,
     );
     let outcome = tokio::select! {
-        outcome = session => outcome,
+        outcome = timeout(limit, session) => outcome.context("--timeout has passed").flatten(),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         _ = hangup.recv() => Err(anyhow::anyhow!("interrupted")),
         _ = end.recv() => Err(anyhow::anyhow!("interrupted")),
@@ -80,7 +83,7 @@ pub async fn connect(
 
 async fn started(api: &Api<Pod>, name: &str) -> Result<()> {
     let mut trouble = None;
-    for _ in 0..LOOKS {
+    for _ in 0..ATTEMPTS {
         let pod = api.get(name).await?;
         if pod
             .status

@@ -137,6 +137,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_a_type_offers_looks_like_this() {
+        let manifest = json!({
+            "standard": "0.5", "engine": "acme", "version": "1.1.0", "ports": [], "binding": {"type": "acme", "port": "", "uri": ""},
+            "resize": ["cpu"], "maintenance": [{"name": "compact", "description": "Gives room back"}],
+            "upgrade": {"ranges": [{"from": "1.0", "pointOfNoReturn": "none"}]},
+        });
+        assert_eq!(
+            changes(&serde_json::from_value(manifest).unwrap()),
+            "\nMore cpu needs no restart.\nUpgrade from 1.0. Point of no return: none.\nTask compact: Gives room back.\n"
+        );
+    }
+
+    #[test]
     fn it_looks_like_this() {
         let settings = json!({
             "cache": {"type": "bytes", "minimum": 1 << 20, "default": "64Mi", "apply": "live", "description": "Kept in memory"},

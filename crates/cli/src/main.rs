@@ -69,9 +69,9 @@ enum Command {
     /// Show a Database: its members, what goes on, and what it waits for.
     Status(On<look::Look>),
     /// Show what an edit will do, before it is made: who restarts or moves, in which order, and what is refused.
-    Plan(On<plan::Question>),
+    Plan(On<plan::PlanArguments>),
     /// Show the plan, then apply the file unless it would be refused.
-    Apply(On<plan::Edit>),
+    Apply(On<plan::ApplyArguments>),
     /// Let a plan begin that waits for a person, and wait for its end.
     Approve {
         #[command(flatten)]
@@ -115,7 +115,7 @@ enum Command {
         operation: Option<String>,
     },
     /// Open the engine's own shell, as the application, in a pod that goes with it.
-    Connect(On<connect::Wish>),
+    Connect(On<connect::Arguments>),
     /// Print the logs of all members, or of one.
     Logs(On<look::Logs>),
     /// Print what has happened to a Database and its members.
@@ -198,7 +198,11 @@ fn main() -> ExitCode {
         Command::Status(on) => on.run_with(status::print),
         Command::Plan(on) => on.run_with(plan::print),
         Command::Apply(on) => on.run_with(plan::apply),
-        Command::Connect(on) => on.run_with(connect::connect),
+        Command::Connect(mut on) => {
+            // It removes its pod also then.
+            let limit = on.way.take_limit();
+            on.run_with(|client, kubectl, what| connect::connect(client, kubectl, what, limit))
+        }
         Command::Logs(on) => on.run_with(look::logs),
         Command::Top(on) => on.run_with(look::top),
         Command::Events(on) => on.run(look::events),

@@ -25,7 +25,7 @@ use crate::table::{Output, about, table};
 
 /// Arguments of `backlot plan`.
 #[derive(Args, Debug)]
-pub struct Question {
+pub struct PlanArguments {
     /// A Database as it is: what is still to come for it.
     #[arg(value_parser = without_kind, required_unless_present = "filename", conflicts_with = "filename")]
     database: Option<String>,
@@ -41,8 +41,8 @@ pub struct Question {
 
 /// Arguments of `backlot apply`.
 #[derive(Args, Debug)]
-pub struct Edit {
-    /// A file with Databases, and whatever else; - for standard input.
+pub struct ApplyArguments {
+    /// A file with Databases; - for standard input. Their classes and namespaces must be there already.
     #[arg(long, short)]
     filename: PathBuf,
     /// Their namespace; that of your context when absent.
@@ -56,7 +56,7 @@ pub struct Edit {
 /// The plan for one Database.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct Report {
     database: String,
     namespace: String,
     /// Why the spec would be refused; then there is no plan.
@@ -69,7 +69,7 @@ struct Told {
     notes: Vec<String>,
 }
 
-impl Told {
+impl Report {
     fn named(&self) -> Named {
         Named {
             database: self.database.clone(),
@@ -79,9 +79,9 @@ impl Told {
 }
 
 /// Prints plans; fails if a spec would be refused.
-pub async fn print(client: Client, kubectl: Kubectl, question: Question) -> Result<()> {
-    let namespace = question.namespace;
-    let databases = match (question.filename, question.database) {
+pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -> Result<()> {
+    let namespace = arguments.namespace;
+    let databases = match (arguments.filename, arguments.database) {
         (Some(file), _) => merged(&kubectl, namespace.as_deref(), &read(&file)?).await?,
         (None, database) => vec![
             Named {
@@ -92,13 +92,13 @@ pub async fn print(client: Client, kubectl: Kubectl, question: Question) -> Resu
             .await?,
         ],
     };
-    show(&client, &kubectl, databases, Some(question.output))
+    show(&client, &kubectl, databases, Some(arguments.output))
         .await
         .map(drop)
 }
 
 /// Prints plans, and applies the file unless a spec would be refused.
-pub async fn apply(client: Client, kubectl: Kubectl, edit: Edit) -> Result<()> {
+pub async fn apply(client: Client, kubectl: Kubectl, edit: ApplyArguments) -> Result<()> {
     let (file, namespace) = (read(&edit.filename)?, edit.namespace.as_deref());
     let plans = show(
         &client,
@@ -178,7 +178,7 @@ async fn show(
     kubectl: &Kubectl,
     databases: Vec<Database>,
     output: Option<Output>,
-) -> Result<Vec<Told>> {
+) -> Result<Vec<Report>> {
     let images = Api::<DatabaseImage>::all(client.clone())
         .list(&ListParams::default())
         .await?
@@ -204,14 +204,14 @@ async fn plan(
     kubectl: &Kubectl,
     mut database: Database,
     images: &[DatabaseImage],
-) -> Result<Told> {
-    let mut told = Told {
+) -> Result<Report> {
+    let mut report = Report {
         database: database.name_any(),
         namespace: database.namespace().unwrap_or_default(),
-        ..Told::default()
+        ..Report::default()
     };
-    let named = told.named();
-    let own = ListParams::default().labels(&format!("{}={}", labels::DATABASE, told.database));
+    let named = report.named();
+    let own = ListParams::default().labels(&format!("{}={}", labels::DATABASE, report.database));
     let pods = named.own::<Pod>(client, &database).await?;
     let claims = named
         .api::<PersistentVolumeClaim>(client)
@@ -220,7 +220,7 @@ async fn plan(
     // Its annotation has the founding record; keys and passwords are not read.
     let secret = named
         .api::<Secret>(client)
-        .get_metadata(&names::cluster_secret(&told.database))
+        .get_metadata(&names::cluster_secret(&report.database))
         .await;
     let secret = secret.ok().map(|it| Secret {
         metadata: it.metadata,
@@ -234,7 +234,7 @@ async fn plan(
     let (image, images) = class::images_of(&database, &recorded, class.as_ref(), find);
     let inspections = kubectl.inspect(&pods).await;
     if inspections.len() < pods.len() {
-        told.notes.push(
+        report.notes.push(
             "Not all members could be asked: settings of an earlier edit may restart more of them."
                 .to_owned(),
         );
@@ -247,15 +247,23 @@ async fn plan(
             led.for_each(|group| group.leader.clone_from(&status.leader));
         }
     }
-    told.used_bytes = inspections
+    report.used_bytes = inspections
         .iter()
         .map(|(name, it)| (name.clone(), it.used_bytes))
         .collect();
     let rests = database.spec.paused || database.spec.stopped;
-    told.notes.extend(
+    report.notes.extend(
         rests.then(|| "It is paused or stopped: the plan begins when it goes on.".to_owned()),
     );
-    let held = database.status.as_ref().and_then(|it| it.plan.clone());
+    // One of an edit is made anew here; that of an upgrade's last step stays while the spec does.
+    let status = database.status.as_ref();
+    let is_as_accepted =
+        status.is_some_and(|it| it.accepted_spec.as_deref() == Some(&database.spec));
+    let is_upgrading =
+        status.is_some_and(|it| it.groups.iter().any(|group| group.upgrade.is_some()));
+    let held = status
+        .and_then(|it| it.plan.clone())
+        .filter(|_| is_as_accepted && is_upgrading);
     let snapshot = Snapshot {
         now: jiff::Timestamp::now(),
         database,
@@ -280,37 +288,43 @@ async fn plan(
         },
     };
     match validate::preview(&snapshot) {
-        Ok(preview) => told.preview = preview,
-        Err(refusals) => told.refused = refusals.into_iter().map(|it| it.message).collect(),
+        Ok(preview) => report.preview = preview,
+        Err(refusals) => report.refused = refusals.into_iter().map(|it| it.message).collect(),
     }
     // The last step of an upgrade.
     if let Some(held) =
-        held.filter(|it| told.preview.changes.is_empty() && it.point_of_no_return.is_some())
+        held.filter(|it| report.preview.changes.is_empty() && it.point_of_no_return.is_some())
     {
-        let preview = &mut told.preview;
+        let preview = &mut report.preview;
         (
             preview.changes,
             preview.point_of_no_return,
             preview.approval,
         ) = (held.changes, held.point_of_no_return, Some(held.hash));
     }
-    Ok(told)
+    Ok(report)
 }
 
-fn text(told: &Told) -> String {
-    let Told {
+fn text(report: &Report) -> String {
+    let Report {
         database,
         namespace,
         preview,
         ..
-    } = told;
-    if !told.refused.is_empty() {
+    } = report;
+    if !report.refused.is_empty() {
         return format!(
             "{database} would be refused:\n  {}\n",
-            told.refused.join("\n  ")
+            report.refused.join("\n  ")
         );
     }
     let mut text = match (&preview.changes[..], &preview.steps[..]) {
+        _ if preview.stops == Some(true) => {
+            return format!(
+                "{database}: ALL MEMBERS STOP; volumes stay. Other edits wait until it starts.\n"
+            );
+        }
+        ([], []) if preview.stops.is_some() => format!("{database}: all members start\n"),
         ([], []) => format!("{database}: nothing changes for its members\n"),
         ([], _) => format!("{database}: still to come\n"),
         (changes, []) => format!(
@@ -324,7 +338,7 @@ fn text(told: &Told) -> String {
             .steps
             .iter()
             .zip(1..)
-            .map(|(step, number)| row(told, step, number));
+            .map(|(step, number)| row(report, step, number));
         text += &table(
             ["STEP", "ACTION", "MEMBER", "COPIES", "WRITES", "FOR"],
             rows,
@@ -348,14 +362,11 @@ fn text(told: &Told) -> String {
     let approval = preview.approval.as_ref().map(|hash| {
         format!("It waits for: kubectl backlot approve {database} {hash} -n {namespace}")
     });
-    let kept = preview
-        .kept
-        .iter()
-        .map(|why| format!("Not changed: {why}."));
+    let kept = preview.kept.iter().map(|why| format!("Mind: {why}."));
     for line in moves
         .into_iter()
         .chain(kept)
-        .chain(told.notes.clone())
+        .chain(report.notes.clone())
         .chain(window)
         .chain(approval)
     {
@@ -364,11 +375,11 @@ fn text(told: &Told) -> String {
     text
 }
 
-fn row(told: &Told, step: &Step, number: usize) -> [String; 6] {
-    let own = told.used_bytes.get(&step.member);
+fn row(report: &Report, step: &Step, number: usize) -> [String; 6] {
+    let own = report.used_bytes.get(&step.member);
     let (action, copies) = match step.action {
         Action::Remove => ("remove", None),
-        Action::Add => ("add", told.used_bytes.values().max()),
+        Action::Add => ("add", report.used_bytes.values().max()),
         Action::Move => ("move", own),
         Action::MoveOrRestart => ("move or restart", own),
         Action::Resize => ("resize in place", None),
@@ -402,15 +413,15 @@ mod tests {
             why: why.iter().map(ToString::to_string).collect(),
             write_gap,
         };
-        let mut told = Told {
+        let mut report = Report {
             database: "cart".into(),
             namespace: "shop".into(),
-            ..Told::default()
+            ..Report::default()
         };
-        assert_eq!(text(&told), "cart: nothing changes for its members\n");
-        told.used_bytes = [("cart-0".to_owned(), 3 << 29)].into();
-        told.preview.changes = vec!["version 1.0.2 → 1.1.0".into(), "members 2 → 3".into()];
-        told.preview.steps = vec![
+        assert_eq!(text(&report), "cart: nothing changes for its members\n");
+        report.used_bytes = [("cart-0".to_owned(), 3 << 29)].into();
+        report.preview.changes = vec!["version 1.0.2 → 1.1.0".into(), "members 2 → 3".into()];
+        report.preview.steps = vec![
             step(Action::Add, "cart-2", &[], WriteGap::None),
             step(
                 Action::Restart,
@@ -425,11 +436,11 @@ mod tests {
                 WriteGap::Handover,
             ),
         ];
-        told.preview.point_of_no_return =
+        report.preview.point_of_no_return =
             Some("when the first member runs 1.1.0: files are converted".into());
-        told.preview.approval = Some("0123456789ab".into());
+        report.preview.approval = Some("0123456789ab".into());
         assert_eq!(
-            text(&told),
+            text(&report),
             "\
 cart: version 1.0.2 → 1.1.0, members 2 → 3
 STEP   ACTION    MEMBER   COPIES        WRITES                  FOR
@@ -440,10 +451,37 @@ Point of no return: when the first member runs 1.1.0: files are converted.
 It waits for: kubectl backlot approve cart 0123456789ab -n shop
 "
         );
-        assert_eq!(json!(told)["steps"][2]["writeGap"], "handover");
-        told.refused = vec!["spec.members: 0 refused".into()];
+        report.preview.steps.drain(..2);
         assert_eq!(
-            text(&told),
+            serde_norway::to_string(&report).unwrap(),
+            "\
+database: cart
+namespace: shop
+refused: []
+changes:
+- version 1.0.2 → 1.1.0
+- members 2 → 3
+steps:
+- action: restart
+  member: cart-0
+  why:
+  - version 1.0.2 → 1.1.0
+  writeGap: handover
+stops: null
+pointOfNoReturn: 'when the first member runs 1.1.0: files are converted'
+approval: 0123456789ab
+windowOpens: null
+kept: []
+usedBytes:
+  cart-0: 1610612736
+notes: []
+"
+        );
+        report.preview.stops = Some(true);
+        assert!(text(&report).starts_with("cart: ALL MEMBERS STOP"));
+        report.refused = vec!["spec.members: 0 refused".into()];
+        assert_eq!(
+            text(&report),
             "cart would be refused:\n  spec.members: 0 refused\n"
         );
     }

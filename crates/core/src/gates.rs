@@ -47,10 +47,22 @@ pub(crate) fn why_held(
         );
         return Some(paused("AwaitsApproval", message));
     }
-    let age = plan
-        .point_of_no_return
+    plan.point_of_no_return
         .as_ref()
-        .and(policy.backup_max_age.as_ref())?;
+        .and_then(|_| lacks_backup(snapshot, policy, &what))
+}
+
+/// Why `what` must not pass its point of no return now.
+pub(crate) fn lacks_backup(
+    snapshot: &Snapshot,
+    policy: &ChangePolicy,
+    what: &str,
+) -> Option<Activity> {
+    let (database, age) = (&snapshot.database, policy.backup_max_age.as_ref()?);
+    let (name, namespace) = (
+        database.name_any(),
+        database.namespace().unwrap_or_default(),
+    );
     let last = database
         .status
         .as_ref()

@@ -202,7 +202,8 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         let Some(claim) = group.snapshot.objects.claim(&name) else {
             let shard = group.record.shard;
             let component = WantedComponent {
-                storage_bytes: volumes::size(group, &volume),
+                storage_bytes: volumes::size(group, &volume)
+                    .max(volumes::replaced_size(group, &volume)),
                 ..group.component.clone()
             };
             let mut claim = build::claim(group.wanted, &component, member, shard, &volume, &name);

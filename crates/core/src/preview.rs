@@ -27,6 +27,8 @@ pub struct Preview {
     pub changes: Vec<String>,
     /// What members go through, in order; also what earlier edits have left to do.
     pub steps: Vec<Step>,
+    /// Whether all members stop now, or start.
+    pub stops: Option<bool>,
     /// When it cannot be taken back any more, and why.
     pub point_of_no_return: Option<String>,
     /// The hash that must be approved before it begins.
@@ -96,6 +98,14 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wan
         kept: wanted.kept.iter().map(|it| it.message.clone()).collect(),
         ..Preview::default()
     };
+    let accepted = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.accepted_spec.as_ref());
+    preview.stops = accepted
+        .filter(|it| it.stopped != wanted.stopped)
+        .map(|_| wanted.stopped);
     let to = &wanted.manifest.version;
     let from = before
         .map(|it| &it.manifest.version)
@@ -164,12 +174,19 @@ fn membership(
         };
         preview.is_grave |= matches!(why, Misplacement::Size(_)) && group.component.shrinks_volumes;
         let action = if matches!(why, Misplacement::Unsure(_)) {
+            let stuck = change::why_not_all_move(group).map(|why| {
+                format!(
+                    "{} cannot move, and would hold the edit up: {why}",
+                    member.name
+                )
+            });
+            preview.kept.extend(stuck);
             Action::MoveOrRestart
         } else {
             preview.impossible = preview
                 .impossible
                 .take()
-                .or_else(|| change::why_nobody_moves(group));
+                .or_else(|| change::why_not_all_move(group));
             Action::Move
         };
         preview

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use backlot_api::database::{DeletionPolicy, GroupStatus, MemberRecord};
+use backlot_api::database::{Change, ChangeKind, DeletionPolicy, GroupStatus, MemberRecord};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
 use jiff::{SignedDuration, Timestamp};
@@ -74,6 +74,18 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
     };
     let most = group.record.members.iter().filter_map(needs).max();
     most.unwrap_or(0).min(growth.max).max(least)
+}
+
+/// The size of this volume of a member that is being replaced, unless smaller ones were approved: it may have been enlarged.
+pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
+    let size = |change: &Change| {
+        let claims = names::claims(&group.wanted.manifest, &change.member);
+        requested(group.snapshot.objects.claim(claims.get(volume)?)?)
+    };
+    let replaced = group.changes(ChangeKind::Move).find_map(size);
+    replaced
+        .filter(|_| !group.record.shrinks_volumes)
+        .unwrap_or(0)
 }
 
 /// Asks for more storage, and says how far the storage driver is with it.

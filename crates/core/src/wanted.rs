@@ -54,6 +54,8 @@ pub struct Wanted {
     pub deletion_policy: DeletionPolicy,
     /// The user paused the Database: the operator changes nothing but routes.
     pub paused: bool,
+    /// A plan for another image waits for a person.
+    pub is_superseded: bool,
     /// No member is to run.
     pub stopped: bool,
     /// The last order to restart all members.

@@ -1146,6 +1146,10 @@ spec:
                 description: Image that members run, pinned by digest.
                 nullable: true
                 type: string
+              lastApproved:
+                description: Hash of the last plan that was approved and begun.
+                nullable: true
+                type: string
               lastLeader:
                 description: Who led last, and since when.
                 nullable: true

@@ -29,15 +29,15 @@ use crate::cluster::Group;
 use crate::plan::Plan;
 
 pub(crate) use misplacement::{Misplacement, misplacement};
-pub(crate) use moving::why_nobody_moves;
+pub(crate) use moving::{why_nobody_moves, why_not_all_move};
 pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
 pub(crate) use sizing::{grow, resize};
 pub(crate) use turns::{
     component_rank, differences_of, in_turn, is_live, is_resizable, restarts_for,
 };
-pub(crate) use upgrading::note_upgrade;
 pub use upgrading::point_of_no_return;
+pub(crate) use upgrading::{has_passed, note_upgrade};
 
 /// Whether a kind of change leaves room for the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

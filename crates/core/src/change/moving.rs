@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
+use backlot_standard::changes::Forbidden;
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
 
 use super::misplacement::{Misplacement, claims, misplacement};
 use super::turns::{in_turn, window_is_closed};
+use super::upgrading::upgrade_of;
 use super::{Progress, removal};
 use crate::cluster::{Group, stays};
 use crate::plan::{Event, Plan};
@@ -27,7 +29,11 @@ pub(crate) fn why_nobody_moves(group: &Group<'_>) -> Option<String> {
     let has = |verb| group.wanted.has(verb);
     let (engine, most) = (&manifest.engine, declared.members.max);
     let has_leader = declared.leader != Leadership::None;
-    if group.component.members >= most {
+    if upgrade_of(group).is_some() && manifest.upgrade.forbids.contains(&Forbidden::Membership) {
+        Some(format!(
+            "{engine} moves no member until its upgrade has ended"
+        ))
+    } else if group.component.members >= most {
         Some(format!(
             "a move needs one member more for a while, and {engine} has at most {most}"
         ))
@@ -44,6 +50,18 @@ pub(crate) fn why_nobody_moves(group: &Group<'_>) -> Option<String> {
     } else {
         None
     }
+}
+
+/// Why its members cannot be moved one after the other without a person.
+pub(crate) fn why_not_all_move(group: &Group<'_>) -> Option<String> {
+    let (name, declared) = (&group.record.component, &group.component.declared);
+    let are_voters = declared.members.min == 0 && group.wanted.root(name) == name;
+    let why = || {
+        format!(
+            "the others may look for {name} only under the names that they know from their start"
+        )
+    };
+    are_voters.then(why).or_else(|| why_nobody_moves(group))
 }
 
 /// Takes back what is not wanted any more, and takes up a person's order. Also while other changes wait.
@@ -98,11 +116,13 @@ fn rebuild(
     order: &Change,
 ) {
     let name = &member.name;
-    let is_turn =
-        next.members.iter().all(stays) && next.changes.iter().all(|it| it.kind != ChangeKind::Move);
+    let is_well = group.is_healthy(name) && member.state == MemberState::Joined;
+    // A move waits for a sick member, which therefore does not wait for the move.
+    let is_moving = is_well && next.changes.iter().any(|it| it.kind == ChangeKind::Move);
+    let is_turn = next.members.iter().all(stays) && !is_moving;
     let why = if !is_turn {
         Some("another member goes first".to_owned())
-    } else if group.is_healthy(name) && member.state == MemberState::Joined {
+    } else if is_well {
         why_nobody_moves(group)
     } else {
         why_sick_one_stays(group, member)
@@ -111,7 +131,7 @@ fn rebuild(
         let tell = if is_turn { stuck } else { working };
         plan.activities
             .push(tell("RebuildWaits", format!("{name} stays: {why}")));
-    } else if group.is_healthy(name) && member.state == MemberState::Joined {
+    } else if is_well {
         for change in next.changes.iter_mut().filter(|known| *known == order) {
             change.kind = ChangeKind::Move;
         }
@@ -192,7 +212,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
                 format!("it is not known yet which nodes can have the volumes of {name}"),
             )
         }
-        (None, Some(why)) => match (why_nobody_moves(group), first_unhealthy(group)) {
+        (None, Some(why)) => match (why_not_all_move(group), first_unhealthy(group)) {
             (Some(impossible), _) => stuck("MoveRefused", waits(&impossible)),
             (None, Some(sick)) => {
                 working("MoveWaits", waits(&format!("{sick} must be healthy first")))

@@ -53,6 +53,8 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             && group.is_healthy(&member.name)
             && stays_up
             && is_resizable(group, member)
+            // An update that was put off has left the record ahead.
+            && pod(member).map(pods::revision) == Some(member.revision)
     };
     let mut due: Vec<_> = group.record.members.iter().filter(can).collect();
     in_turn(group, &mut due, &BTreeMap::new());

@@ -12,10 +12,10 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::Progress;
 use super::membership::{self, Unread};
-use super::misplacement::misplacement;
+use super::misplacement::{Misplacement, misplacement};
 use super::turns::{self, describe, differences_of, in_turn};
+use super::{Progress, upgrading};
 use crate::cluster::{self, Group, stays};
 use crate::plan::Plan;
 use crate::reason::{Activity, counted, stuck, working};
@@ -210,7 +210,7 @@ struct Facts<'a> {
 const REASONS_TO_WAIT: &[fn(&Facts<'_>) -> Option<Activity>] = &[
     settings_were_refused,
     window_is_closed,
-    member_must_move,
+    |facts| upgrading::why_halted(facts.group).filter(|_| facts.is_update),
     settings_are_being_taken_up,
     claim_is_terminating,
     credential_is_missing,
@@ -222,6 +222,7 @@ fn may_go_down(facts: &Facts<'_>) -> Result<(), Obstacle> {
     if let Some(reason) = REASONS_TO_WAIT.iter().find_map(|reason| reason(facts)) {
         return Err(Obstacle::Waits(reason));
     }
+    stays_in_place(facts)?;
     if facts.is_update {
         is_next_pod_taken(facts.group, facts.member)?;
     }
@@ -287,13 +288,18 @@ fn window_is_closed(facts: &Facts<'_>) -> Option<Activity> {
     turns::window_is_closed(facts.group, facts.member)
 }
 
-/// Its successor will be as it is wanted; and its own pod might find no node.
-fn member_must_move(facts: &Facts<'_>) -> Option<Activity> {
-    let why = misplacement(facts.group, facts.member)?;
-    Some(restart_waits(
-        facts,
-        &format!("{} is to move first, for {why}", facts.member.name),
-    ))
+/// Whether it keeps its volumes. Else its successor will be as it is wanted, and its own pod might find no node.
+fn stays_in_place(facts: &Facts<'_>) -> Result<(), Obstacle> {
+    match misplacement(facts.group, facts.member) {
+        None => Ok(()),
+        Some(Misplacement::Unsure(questions)) if !questions.is_empty() => {
+            Err(Obstacle::Asks(questions))
+        }
+        Some(why) => Err(Obstacle::Waits(restart_waits(
+            facts,
+            &format!("{} is to move first, for {why}", facts.member.name),
+        ))),
+    }
 }
 
 /// The first member tries new settings for all: where its engine refuses them, nobody follows.

@@ -4,16 +4,19 @@
 //! Invariant: that the point of no return is passed is recorded before `upgrade-step` is asked for.
 
 use backlot_api::database::{GroupStatus, HeldPlan, MemberRecord, UpgradeRecord};
+use backlot_api::labels;
 use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, line};
 use backlot_standard::operation::{Act, OperationState};
 use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
 
 use super::{Progress, how_far, why_not_done};
-use crate::cluster::Group;
+use crate::cluster::{Group, member_status};
 use crate::plan::{Event, Plan};
-use crate::reason::{stuck, working};
+use crate::reason::{Activity, paused, stuck, working};
+use crate::snapshot::{Snapshot, label};
 use crate::{gates, pods};
 
 /// When and why an upgrade cannot be taken back any more, in words.
@@ -48,9 +51,7 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
             .filter(|peer| peer.engine_cluster() == group.engine_cluster());
         let members =
             peers.flat_map(|peer| peer.record.members.iter().map(move |member| (peer, member)));
-        let mut versions = members
-            .clone()
-            .filter_map(|(peer, member)| version(peer, member));
+        let mut versions = members.filter_map(|(peer, member)| version(peer, member));
         if let (None, Some(from)) = (
             &next.upgrade,
             versions.find(|it| line(it) != line(&manifest.version)),
@@ -75,29 +76,72 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
         let Some(upgrade) = next.upgrade.as_mut().filter(|it| !it.passed) else {
             continue;
         };
-        let is_new = |(peer, member): &(&Group<'_>, &MemberRecord)| {
-            version(peer, member).map(line) == Some(line(&upgrade.to))
-        };
-        let is_up = |it: (&Group<'_>, &MemberRecord)| is_new(&it) && it.0.is_running(&it.1.name);
-        // An engine that is down now may have been up; only the one whose turn it is has not yet.
-        let was_up = |it: (&Group<'_>, &MemberRecord)| {
-            is_up(it)
-                || is_new(&it)
-                    && it
-                        .0
-                        .record
-                        .changes
-                        .iter()
-                        .all(|change| change.member != it.1.name)
-        };
-        let mut members = members;
-        upgrade.passed = match upgrade.point_of_no_return {
-            PointOfNoReturn::None | PointOfNoReturn::UpgradeStep => false,
-            PointOfNoReturn::FirstMember => members.any(is_up),
-            PointOfNoReturn::LastMember => members.all(was_up),
-        };
+        upgrade.passed = has_passed(group.snapshot, upgrade);
         plan.events.extend(upgrade.passed.then(|| passed(upgrade)));
     }
+}
+
+/// Whether the point of no return is passed: by the record, or by what members run now.
+pub(crate) fn has_passed(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
+    let groups = snapshot
+        .database
+        .status
+        .iter()
+        .flat_map(|status| &status.groups);
+    let mut members =
+        groups.flat_map(|group| group.members.iter().map(move |member| (group, member)));
+    let is_new = |member: &MemberRecord| {
+        let version = snapshot
+            .objects
+            .pod(&member.name)
+            .and_then(|pod| label(pod, labels::VERSION));
+        version.map(line) == Some(line(&upgrade.to))
+    };
+    let is_up = |member: &MemberRecord| {
+        member_status(snapshot, member).is_some_and(|it| it.engine.phase == EnginePhase::Running)
+    };
+    // An engine that is down now may have been up; only the one whose turn it is has not yet.
+    let was_up = |group: &GroupStatus, member: &MemberRecord| {
+        is_up(member) || group.changes.iter().all(|it| it.member != member.name)
+    };
+    upgrade.passed
+        || match upgrade.point_of_no_return {
+            PointOfNoReturn::None | PointOfNoReturn::UpgradeStep => false,
+            PointOfNoReturn::FirstMember => {
+                members.any(|(_, member)| is_new(member) && is_up(member))
+            }
+            PointOfNoReturn::LastMember => {
+                members.clone().count() > 0
+                    && members.all(|(group, member)| is_new(member) && was_up(group, member))
+            }
+        }
+}
+
+/// The upgrade of a group's engine cluster that has not ended.
+pub(super) fn upgrade_of<'a>(group: &'a Group<'_>) -> Option<&'a UpgradeRecord> {
+    group
+        .peers
+        .iter()
+        .chain([&group.record])
+        .find_map(|it| it.upgrade.as_ref())
+}
+
+/// Why an upgrade does not go on towards its point of no return: somebody wants another version, or the backup has grown old.
+pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
+    let upgrade = upgrade_of(group)
+        .filter(|it| !it.passed && line(&it.to) == line(&group.wanted.manifest.version))?;
+    if group.wanted.is_superseded {
+        return Some(paused(
+            "AwaitsApproval",
+            "the upgrade does not go on while a plan for another version waits",
+        ));
+    }
+    let is_near = matches!(
+        upgrade.point_of_no_return,
+        PointOfNoReturn::FirstMember | PointOfNoReturn::LastMember
+    );
+    let what = format!("the upgrade to {}", upgrade.to);
+    gates::lacks_backup(group.snapshot, &group.wanted.policy, &what).filter(|_| is_near)
 }
 
 fn passed(upgrade: &UpgradeRecord) -> Event {
@@ -152,9 +196,18 @@ fn last_step(
 ) -> bool {
     let (wanted, from) = (group.wanted, &upgrade.from);
     let to = &wanted.manifest.version;
+    if let Some(why) = why_halted(group) {
+        plan.activities.push(why);
+        return false;
+    }
     if !upgrade.passed {
         let held = HeldPlan {
-            hash: gates::hash(&json!([wanted.cluster_uid, from, wanted.image])),
+            hash: gates::hash(&json!([
+                wanted.cluster_uid,
+                from,
+                wanted.image,
+                group.revision
+            ])),
             changes: vec![format!("the last step of the upgrade from {from}")],
             point_of_no_return: wanted
                 .manifest

@@ -60,6 +60,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     let followed = validation.followed.as_ref();
     verdicts.extend(followed.and_then(|wanted| version::up_to_date(snapshot, wanted, plan)));
     status.plan.clone_from(&plan.held);
+    status.last_approved = validation.approved.clone().or(status.last_approved);
     note_leader(&mut status, now);
     status.observed_generation = generation;
     status.summary = status.summary.as_deref().map(truncate);

@@ -102,7 +102,18 @@ pub(super) fn judge(
         );
         return Err(refuse("UpgradeForbids", message));
     }
-    if preview.is_grave || wanted.policy.approval == Some(Approval::Manual) {
+    // An older file that lacks the policy does not get its other edits through by that.
+    if preview.is_grave
+        || [before, wanted]
+            .iter()
+            .any(|it| it.policy.approval == Some(Approval::Manual))
+    {
+        // So that an approval counts once.
+        let last = snapshot
+            .database
+            .status
+            .as_ref()
+            .and_then(|it| it.last_approved.as_ref());
         let specs = (
             accepted_spec(snapshot).map(planned),
             planned(&snapshot.database.spec),
@@ -111,7 +122,8 @@ pub(super) fn judge(
             wanted.cluster_uid,
             before.image,
             wanted.image,
-            specs
+            specs,
+            last
         ])));
     }
     Ok(preview)

@@ -58,6 +58,8 @@ pub struct Validation {
     pub refusals: Vec<Refusal>,
     /// The spec is valid and waits; members follow the one accepted last.
     pub held: Option<Held>,
+    /// Hash of the plan that is accepted now by its approval.
+    pub approved: Option<String>,
 }
 
 /// Validates the spec: a refused edit changes nothing, and keeps nobody from healing what it would have
@@ -67,22 +69,27 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         followed: accepted(snapshot),
         refusals,
         held: None,
+        approved: None,
     };
     let wanted = match check(snapshot) {
         Ok(wanted) => wanted,
         Err(refusals) => return refused(refusals),
     };
-    let (mut followed, mut held) = (wanted, None);
+    let (mut followed, mut held, mut approved) = (wanted, None, None);
     if let Some(before) = admission::is_news(snapshot, &followed)
         .then(|| accepted(snapshot))
         .flatten()
     {
-        held = match admission::judge(snapshot, Some(&before), &followed) {
-            Ok(preview) => admission::hold(snapshot, &followed, preview),
+        let preview = match admission::judge(snapshot, Some(&before), &followed) {
+            Ok(preview) => preview,
             Err(refusal) => return refused(vec![refusal]),
         };
+        approved.clone_from(&preview.approval);
+        held = admission::hold(snapshot, &followed, preview);
         if held.is_some() {
+            approved = None;
             followed = Wanted {
+                is_superseded: before.image != followed.image,
                 policy: followed.policy,
                 ..before
             };
@@ -92,6 +99,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         followed: Some(followed),
         refusals: vec![],
         held,
+        approved,
     }
 }
 
@@ -208,6 +216,7 @@ impl Draft<'_> {
             access_mode: self.spec.storage.access_mode,
             deletion_policy: self.spec.deletion_policy,
             paused: self.spec.paused,
+            is_superseded: false,
             // A restore from a snapshot cannot be begun twice.
             stopped: self.spec.stopped && !crate::origin::is_loading(database),
             restart_ordered: database

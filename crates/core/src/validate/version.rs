@@ -7,6 +7,7 @@ use backlot_api::database::UpgradeRecord;
 use backlot_standard::changes::{PointOfNoReturn, line, numbers};
 use backlot_standard::manifest::{Component, Manifest};
 
+use crate::change::has_passed;
 use crate::founding_record;
 use crate::reason::{Activity, Refusal, paused, refuse};
 use crate::snapshot::{ImageFacts, Snapshot, UsableImage};
@@ -99,7 +100,7 @@ fn why_not(snapshot: &Snapshot, running: &UsableImage, target: &UsableImage) -> 
     }
     let (from_line, to_line) = (line(&from.version), line(&to.version));
     match upgrade(snapshot) {
-        Some(it) if to_line == line(&it.from) && it.passed => Some(format!(
+        Some(it) if to_line == line(&it.from) && has_passed(snapshot, &it) => Some(format!(
             "the upgrade to {} has passed its point of no return",
             it.to
         )),

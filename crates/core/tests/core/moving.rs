@@ -190,3 +190,25 @@ fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
     world.edit(json!({"members": 5}));
     assert_eq!(sizes(&mut world), [2560; 5]);
 }
+
+#[test]
+fn a_successor_is_no_smaller_than_a_volume_that_has_grown() {
+    let growth = json!({"autoGrow": {"step": "1Gi", "max": "9Gi"}});
+    let mut world = World::ready(Shape::Quorum, json!({"members": 1, "storage": growth}));
+    world.full.insert("orders-0".into(), (80, 1));
+    world.settle();
+    world.edit(json!({"storage": {"autoGrow": null, "className": "fast"}}));
+    world.settle();
+    assert_eq!(world.names(), ["orders-1"]);
+    assert_eq!(
+        json!(world.objects.claim("orders-1"))["status"]["capacity"]["storage"],
+        (2u64 << 30).to_string()
+    );
+}
+
+#[test]
+fn separate_voters_are_not_all_moved_under_the_others() {
+    let mut world = World::ready(Shape::Parts, Shape::Parts.spec(3));
+    world.edit(json!({"storage": {"className": "fast"}}));
+    assert!(world.refusals()[0].contains("look for keeper only under the names"));
+}

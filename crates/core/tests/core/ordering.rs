@@ -174,3 +174,20 @@ fn a_task_runs_on_one_member_after_the_other_and_once() {
         assert_eq!(calls.count(), members.split(',').count());
     }
 }
+
+#[test]
+fn a_member_that_falls_sick_amid_a_move_can_be_rebuilt() {
+    let mut world = ready(Shape::Quorum);
+    world.edit(json!({"storage": {"className": "fast"}}));
+    world.until("the successor has joined", |world| {
+        world.engine.members.len() == 4
+    });
+    world.agents.get_mut("orders-2").unwrap().phase = EnginePhase::Crashed;
+    let mut rebuild = world.order(json!({"rebuild": {"member": "orders-2"}}));
+    assert!(
+        world
+            .carry_through(&mut rebuild)
+            .starts_with("True Complete")
+    );
+    assert_eq!(world.settle().activities, []);
+}

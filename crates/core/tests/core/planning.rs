@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use backlot_core::preview::Action;
+use backlot_core::snapshot::Observed;
+use backlot_core::validate;
 use backlot_standard::changes::Resource;
 use backlot_standard::verb::Verb;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::world::{Shape, World};
+use crate::world::{Shape, World, from};
 
 fn edit() -> impl Strategy<Value = Value> {
     prop_oneof![
@@ -20,6 +22,9 @@ fn edit() -> impl Strategy<Value = Value> {
         (1..100u8).prop_map(|limit| json!({"config": {"live-limit": limit}})),
         (10..13u8).prop_map(|limit| json!({"config": {"max-connections": limit}})),
         (7..10u8).prop_map(|limit| json!({"config": {"max-workers": limit}})),
+        (0..2u8)
+            .prop_map(|pool| json!({"placement": {"nodeSelector": {"pool": pool.to_string()}}})),
+        Just(json!({"version": "2"})),
         (0..2u8).prop_map(|team| json!({"placement": {"podLabels": {"team": team.to_string()}}})),
     ]
 }
@@ -48,9 +53,23 @@ proptest! {
         let before: BTreeSet<_> = world.names().into_iter().collect();
         world.edit(json!({"changes": {"approval": is_manual.then_some("Manual")}}));
         for edit in edits {
+            if edit["version"] == "2" {
+                let mut image = world.image.clone();
+                (image.class_version, image.pinned, image.manifest.version) = ("2".into(), "acme@sha256:2".into(), "2.0.0".into());
+                image.manifest.upgrade = from(json!({"ranges": [{"from": "1.2", "pointOfNoReturn": "lastMember"}], "order": ["data"]}));
+                world.publish(image);
+            }
             world.edit(edit);
         }
-        let preview = world.preview();
+        let mut snapshot = world.snapshot();
+        // The command line does not know this, and says "move or restart".
+        snapshot.answers.reaches = snapshot.objects.volumes.keys().map(|it| (it.clone(), Observed::Known(()))).collect();
+        let Ok(preview) = validate::preview(&snapshot) else {
+            let acts = (world.written.len(), world.delivered.len());
+            world.settle();
+            prop_assert_eq!((world.written.len(), world.delivered.len()), acts, "it was not refused");
+            return Ok(());
+        };
         if let Some(hash) = &preview.approval {
             let acts = (world.written.len(), world.delivered.len());
             world.settle();
@@ -67,6 +86,9 @@ proptest! {
         let set = |names: Vec<String>| names.into_iter().collect::<BTreeSet<_>>();
         let after = set(world.names());
         prop_assert_eq!(&before - &after, set(planned(&[Action::Remove, Action::Move])));
+        let left = world.written[written..].iter().filter_map(|it| it.strip_prefix("delete Pod ")?.strip_suffix(": the member left"));
+        let moved: Vec<_> = left.filter(|it| planned(&[Action::Move]).iter().any(|name| name == it)).collect();
+        prop_assert_eq!(moved, planned(&[Action::Move]));
         prop_assert_eq!((&after - &before).len(), planned(&[Action::Add, Action::Move]).len());
         prop_assert!(set(planned(&[Action::Add])).is_subset(&after));
         prop_assert_eq!(&world.stopped, &planned(&[Action::Restart]));
@@ -176,4 +198,16 @@ fn what_gives_a_pod_privileges_is_refused() {
             );
         }
     }
+}
+
+#[test]
+fn a_file_without_the_policy_does_not_get_its_edits_through() {
+    let mut world = world(Shape::Quorum, 3);
+    world.edit(json!({"changes": {"approval": "Manual"}}));
+    world.settle();
+    world.edit(json!({"changes": null, "members": 1, "stopped": true}));
+    assert_eq!(world.preview().stops, Some(true));
+    world.edit(json!({"stopped": false}));
+    world.settle();
+    assert_eq!(world.members().len(), 3);
 }

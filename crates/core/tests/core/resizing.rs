@@ -68,3 +68,13 @@ fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
         all_have(&mut world, 1, 1);
     }
 }
+
+#[test]
+fn a_member_whose_update_was_put_off_gets_it_later() {
+    let mut world = ready(&[Resource::Cpu]);
+    world.edit(json!({"resources": {"cpu": 2}}));
+    world.pass(crate::world::Fault::default());
+    let group = &mut world.database.status.as_mut().unwrap().groups[0];
+    (group.changes, group.members[1].revision) = (vec![], group.revision);
+    all_have(&mut world, 2, 1);
+}

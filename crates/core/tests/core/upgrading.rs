@@ -234,7 +234,7 @@ fn a_database_behind_its_class_is_told_the_command() {
                 version("2", "-"),
                 version("3", "deprecated")
             ]),
-            "False NewerVersion: the class's default is 2: kubectl patch db orders",
+            r#"False NewerVersion: the class's default is newer: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
         ),
         (
             json!([version("1", "deprecated"), version("2", "-")]),
@@ -249,4 +249,92 @@ fn a_database_behind_its_class_is_told_the_command() {
             world.condition("UpToDate")
         );
     }
+}
+
+#[test]
+fn the_command_skips_no_line() {
+    let mut world = ready();
+    let versions = ["1", "1.3.0", "1.3.4", "2.0.0"].map(|it| json!({"version": it, "image": ""}));
+    world.class = Some(class(&json!(versions)));
+    world.step();
+    assert!(world.condition("UpToDate").contains(r#""1.3.4""#));
+}
+
+#[test]
+fn a_point_that_is_passed_during_a_pause_is_passed() {
+    let mut world = ready();
+    upgrade(&mut world, "firstMember");
+    world.step();
+    world.approve_held();
+    world.until("one has its new pod", |world| on_new(world) == 1);
+    world.edit(json!({"paused": true}));
+    world.settle();
+    revert(&mut world, Shape::Quorum);
+    assert!(world.refusals()[0].contains("passed its point of no return"));
+}
+
+#[test]
+fn an_approval_counts_once() {
+    let mut world = ready();
+    upgrade(&mut world, "lastMember");
+    world.step();
+    world.approve_held();
+    world.until("one has its new pod", |world| on_new(world) == 1);
+    revert(&mut world, Shape::Quorum);
+    world.settle();
+    world.edit(json!({"version": null}));
+    world.settle();
+    upgrade(&mut world, "lastMember");
+    world.settle();
+    assert_eq!(on_new(&world), 0);
+}
+
+#[test]
+fn a_way_back_that_waits_for_its_approval_halts_the_upgrade() {
+    let mut world = ready();
+    world.edit(json!({"changes": {"approval": "Manual"}}));
+    upgrade(&mut world, "lastMember");
+    world.step();
+    world.approve_held();
+    world.until("one has its new pod", |world| on_new(world) == 1);
+    revert(&mut world, Shape::Quorum);
+    world.settle();
+    assert_eq!(on_new(&world), 1);
+    world.approve_held();
+    world.settle();
+    assert_eq!(on_new(&world), 0);
+}
+
+#[test]
+fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
+    let mut world = ready();
+    let window = json!({"schedule": "0 2 * * *", "duration": "1h"});
+    world.edit(json!({"changes": {"backupMaxAge": "1h", "window": window}}));
+    world.database.status.as_mut().unwrap().backup =
+        Some(from(json!({"lastBackup": world.snapshot().now})));
+    upgrade(&mut world, "firstMember");
+    world.step();
+    world.approve_held();
+    world.settle();
+    world.wait(120);
+    world.settle();
+    assert!(
+        world
+            .condition("Progressing")
+            .starts_with("False AwaitsBackup")
+    );
+    assert_eq!(on_new(&world), 0);
+}
+
+#[test]
+fn no_healthy_member_is_rebuilt_while_the_upgrade_forbids_it() {
+    let mut world = ready();
+    upgrade(&mut world, "upgradeStep");
+    world.settle();
+    let mut rebuild = world.order(json!({"rebuild": {"member": "orders-1"}}));
+    assert!(
+        world
+            .carry_through(&mut rebuild)
+            .contains("until its upgrade has ended")
+    );
 }

@@ -473,7 +473,7 @@ impl World {
 
     /// Why the spec is refused, as `reason: message`.
     pub fn refusals(&self) -> Vec<String> {
-        let refusals = validate::check(&self.snapshot()).err().unwrap_or_default();
+        let refusals = validate::validate(&self.snapshot()).refusals;
         refusals
             .iter()
             .map(|refusal| format!("{}: {}", refusal.reason, refusal.message))
