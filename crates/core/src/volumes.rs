@@ -107,7 +107,7 @@ pub(crate) fn grow(
     let is_too_much = refusal.is_some() && requested > wanted;
     if requested < wanted || (is_too_much && lacks(wanted)) {
         let mut patch =
-            json!({"spec": {"resources": {"requests": {"storage": wanted.to_string()}}}});
+            json!({"spec": {"resources": {"requests": {"storage": show_bytes(wanted)}}}});
         if let Some((_, size)) =
             group
                 .wanted

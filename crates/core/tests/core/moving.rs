@@ -163,11 +163,13 @@ fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
     let sizes = |world: &mut World| {
         world.settle_with_crashes(1);
         let size = |claim| {
-            json!(claim)["status"]["capacity"]["storage"]
-                .as_str()
-                .unwrap()
-                .parse::<u64>()
-                .unwrap()
+            backlot_core::quantity::bytes(
+                &json!(claim)["status"]["capacity"]["storage"]
+                    .as_str()
+                    .unwrap()
+                    .into(),
+            )
+            .unwrap()
                 >> 20
         };
         world.objects.claims.iter().map(size).collect::<Vec<_>>()
