@@ -12,6 +12,7 @@ mod look;
 mod manifest;
 mod new_type;
 mod plan;
+mod report;
 mod status;
 mod table;
 

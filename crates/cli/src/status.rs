@@ -7,6 +7,7 @@ use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, Operation};
 use backlot_core::quantity::show_bytes;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
 use serde::Serialize;
@@ -106,6 +107,10 @@ fn text(seen: &Seen, wide: bool) -> String {
     if !lines.is_empty() {
         let _ = writeln!(text, "{}\n", lines.join("\n"));
     }
+    text + &conditions(&status.conditions)
+}
+
+fn conditions(all: &[Condition]) -> String {
     let kinds = [
         "Ready",
         "Available",
@@ -115,9 +120,7 @@ fn text(seen: &Seen, wide: bool) -> String {
         "Protected",
         "Restored",
     ];
-    let conditions = kinds
-        .iter()
-        .filter_map(|kind| find(&status.conditions, kind));
+    let conditions = kinds.iter().filter_map(|kind| find(all, kind));
     let rows = conditions.map(|it| {
         let since = it.last_transition_time.0.to_string();
         [
@@ -127,7 +130,7 @@ fn text(seen: &Seen, wide: bool) -> String {
             format!("{}: {}", it.reason, it.message),
         ]
     });
-    text + &table(["CONDITION", "IS", "SINCE", "WHY"], rows)
+    table(["CONDITION", "IS", "SINCE", "WHY"], rows)
 }
 
 /// How far a member's data is behind the leader's, in the engine's own unit. Each was measured within its last poll.

@@ -18,7 +18,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, label, named};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, names, origin, pods, protection, volumes};
+use crate::{aside, names, origin, pods, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
 /// deletes it, never made anew over live data.
@@ -215,7 +215,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                 // Not before it was found fit: a claim cannot be changed.
                 let Some(source) = told.and_then(|it| it.volume.as_ref()) else {
                     plan.activities
-                        .extend(protection::awaited(database, &member.name));
+                        .extend(origin::awaited(database, &member.name));
                     return false;
                 };
                 claim.body["spec"]["dataSource"] = json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": source.name});

@@ -6,8 +6,12 @@ use backlot_standard::manifest::Manifest;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::reason::{Activity, stuck, working};
+
 /// Condition of a Database: it began with a backup, and that was found sound.
 pub const RESTORED: &str = "Restored";
+/// Its reason meanwhile.
+pub(crate) const RESTORING: &str = "Restoring";
 /// Its reason after a failure, until another try succeeds.
 pub(crate) const RESTORE_FAILED: &str = "RestoreFailed";
 /// Its reason when the data is there, and the engine calls it damaged.
@@ -80,4 +84,16 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
         source.is_some_and(|source| source.kind == "VolumeSnapshot" && source.name == name)
     };
     volume_snapshot(database).is_some_and(is_named) && is_loading(database)
+}
+
+/// What a founder waits for that has no backup yet, if it is to have one.
+pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
+    let (from, told) = (of(database)?, told(database));
+    Some(match told.filter(|told| told.reason != RESTORING) {
+        Some(told) => stuck(RESTORE_FAILED, told.message.clone()),
+        None => working(
+            RESTORING,
+            format!("{founder} is given a backup of {}", from.database),
+        ),
+    })
 }

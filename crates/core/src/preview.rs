@@ -323,17 +323,6 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
             .map(|level| format!("{level:?}"))
             .unwrap_or_default()
     };
-    let growth = |it: &Wanted| {
-        let show = |it: Growth| {
-            format!(
-                "{} at {} % up to {}",
-                show_bytes(it.step),
-                it.threshold,
-                show_bytes(it.max)
-            )
-        };
-        it.growth.map_or("none".to_owned(), show)
-    };
     let others = [
         differ(
             "StorageClass",
@@ -345,4 +334,16 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
     ];
     others.into_iter().flatten().for_each(note);
     all
+}
+
+fn growth(wanted: &Wanted) -> String {
+    let show = |it: Growth| {
+        format!(
+            "{} at {} % up to {}",
+            show_bytes(it.step),
+            it.threshold,
+            show_bytes(it.max)
+        )
+    };
+    wanted.growth.map_or("none".to_owned(), show)
 }

@@ -99,6 +99,13 @@ fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut pla
     };
     plan.activities.push(rest);
     plan.groups = records;
+    for upgrade in plan
+        .groups
+        .iter_mut()
+        .filter_map(|group| group.upgrade.as_mut())
+    {
+        upgrade.passed = change::has_passed(snapshot, upgrade);
+    }
     keep_finalizer(snapshot, wanted, &mut plan);
     plan
 }

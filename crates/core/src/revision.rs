@@ -115,17 +115,7 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         cpu_millis: _,
         volume_bytes: _,
         restart_ordered: _,
-        placement:
-            Placement {
-                node_selector,
-                tolerations,
-                spread,
-                zone_label: _,
-                priority_class_name,
-                scheduler_name,
-                pod_labels,
-                pod_annotations,
-            },
+        placement: _,
     } = from;
     let mut changes = vec![];
     if from.image != to.image {
@@ -159,7 +149,21 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     if from.restart_ordered != to.restart_ordered {
         changes.push("a restart that was ordered".to_owned());
     }
-    let to = &to.placement;
+    changes.extend(placement_differences(&from.placement, &to.placement));
+    changes
+}
+
+fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
+    let Placement {
+        node_selector,
+        tolerations,
+        spread,
+        zone_label: _,
+        priority_class_name,
+        scheduler_name,
+        pod_labels,
+        pod_annotations,
+    } = from;
     let placement = [
         (*node_selector != to.node_selector, "another node selector"),
         (*tolerations != to.tolerations, "other tolerations"),
@@ -172,13 +176,8 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         (*pod_labels != to.pod_labels, "other labels"),
         (*pod_annotations != to.pod_annotations, "other annotations"),
     ];
-    changes.extend(
-        placement
-            .iter()
-            .filter(|(differs, _)| *differs)
-            .map(|(_, what)| (*what).to_owned()),
-    );
-    changes
+    let differing = placement.iter().filter(|(differs, _)| *differs);
+    differing.map(|(_, what)| (*what).to_owned()).collect()
 }
 
 /// Whether a running pod can go from one revision to the other: it only gets more of what its engine takes live. With less,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use backlot_api::database::{Change, ChangeKind, DeletionPolicy, GroupStatus, MemberRecord};
-use backlot_api::labels;
+use backlot_api::{Shared, labels};
 use backlot_standard::request::MemberState;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
@@ -20,7 +20,7 @@ use crate::cluster::Group;
 use crate::plan::{Plan, Target, Write};
 use crate::quantity::{self, show_bytes};
 use crate::reason::{Activity, paused, stuck, working};
-use crate::snapshot::{Snapshot, annotation, belongs_to};
+use crate::snapshot::{Snapshot, annotation, belongs_to, label};
 use crate::wanted::Wanted;
 use crate::{names, pods};
 
@@ -72,7 +72,26 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
             asked
         })
     };
-    let most = group.record.members.iter().filter_map(needs).max();
+    // After a restore in place the data needs the room that it had.
+    let is_predecessor = |claim: &&Shared<PersistentVolumeClaim>| {
+        !group.record.founded
+            && !belongs_to(*claim, &group.wanted.cluster_uid)
+            && label(*claim, labels::VOLUME) == Some(volume)
+    };
+    let before = group
+        .snapshot
+        .objects
+        .claims
+        .iter()
+        .filter(is_predecessor)
+        .filter_map(|claim| requested(claim));
+    let most = group
+        .record
+        .members
+        .iter()
+        .filter_map(needs)
+        .chain(before)
+        .max();
     most.unwrap_or(0).min(growth.max).max(least)
 }
 

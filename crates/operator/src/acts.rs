@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backlot_api::database::DatabaseStatus;
+use backlot_api::operation::OperationStatus;
 use backlot_api::{Database, Operation};
 use backlot_core::acts::{self, Facts, Request};
 use backlot_core::snapshot::Snapshot;
@@ -45,6 +46,20 @@ impl<A: Agents> Acts<A> {
         let mut troubles = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
         news(&mut troubles);
         troubles.get(key).cloned()
+    }
+
+    async fn record(
+        &self,
+        key: &Key,
+        operation: &Operation,
+        status: OperationStatus,
+    ) -> Result<(), Box<kube::Error>> {
+        let mut decided = operation.clone();
+        decided.status = Some(status);
+        let api: Api<Operation> = Api::namespaced(self.operator.client.clone(), &key.namespace);
+        api.replace_status(&key.name, &PostParams::default(), &decided)
+            .await?;
+        Ok(())
     }
 
     /// Guarded by the Database's version, as every write of its status.
@@ -131,11 +146,7 @@ impl<A: Agents> Controller for Acts<A> {
             step = decide(Some(snapshot));
         }
         if operation.status.as_ref() != Some(&step.status) {
-            let mut decided = Operation::clone(&operation);
-            decided.status = Some(step.status);
-            let api: Api<Operation> = Api::namespaced(operator.client.clone(), &key.namespace);
-            api.replace_status(&key.name, &PostParams::default(), &decided)
-                .await?;
+            self.record(key, &operation, step.status).await?;
         }
         if let Some((snapshot, order)) = snapshot.as_ref().zip(step.order) {
             self.order(&of, &snapshot.database, order).await?;

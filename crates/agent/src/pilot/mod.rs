@@ -290,10 +290,6 @@ async fn pilot(settings: Settings) -> Result<(), PilotError> {
         })?;
     let heart = keeper_link::spawn(&pilot, incoming);
     tokio::task::spawn_local(probe::answer(probes));
-    // A member does without it.
-    if let Ok(people) = probe::listen(&pilot.settings.paths.status()) {
-        tokio::task::spawn_local(api::local::answer(people, pilot.clone()));
-    }
     tokio::task::spawn_local(server::serve(listener, pilot.clone()));
     start_tasks(&pilot, incoming_letters);
     // Ends with the keeper: without one nobody could start or stop the engine.
@@ -309,6 +305,10 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     tokio::task::spawn_local(elections::orders::obey(pilot.clone()));
     tokio::task::spawn_local(driver::run(pilot.clone()));
     tokio::task::spawn_local(polls::run(pilot.clone()));
+    // A member does without it.
+    if let Ok(people) = probe::listen(&pilot.settings.paths.status()) {
+        tokio::task::spawn_local(api::local::answer(people, pilot.clone()));
+    }
     tokio::task::spawn_local(usage::measure(pilot.clone()));
     tokio::task::spawn_local(usage::watch_memory(pilot.clone()));
     tokio::task::spawn_local(spool::keep(pilot.clone()));

@@ -73,11 +73,6 @@ impl Pilot {
     fn status(&self) -> MemberStatus {
         let state = self.state.borrow();
         let manifest = self.image.as_ref().ok().map(|image| &image.manifest);
-        let running = state.engine.running.is_some();
-        let refused = manifest.and_then(|manifest| {
-            let wanted = state.wanted(&self.member.id, manifest);
-            state.last_good.refused(&wanted)
-        });
         MemberStatus {
             standard: backlot_standard::STANDARD.to_owned(),
             revision: 0,
@@ -105,33 +100,7 @@ impl Pilot {
             }),
             election: state.election_status(&self.member.id),
             health: manifest.and_then(|manifest| fresh(state.health.as_ref(), manifest).cloned()),
-            config: ConfigStatus {
-                applied_generation: running.then_some(state.session.applied_generation),
-                pending_restart: spool::pending_restart(&state),
-                applied: if running {
-                    state.session.applied.clone()
-                } else {
-                    BTreeMap::default()
-                },
-                durability: if state.election.is_some() {
-                    state.promises
-                } else {
-                    state.session.durability.filter(|_| running)
-                },
-                memory_bytes: Some(state.session.raised_memory)
-                    .filter(|bytes| running && *bytes > 0),
-                error: state.config_error.clone().or_else(|| {
-                    refused.as_ref().map(|refused| {
-                        let keys = refused.keys.join(", ");
-                        format!(
-                            "the engine does not start with {keys}, it runs with the settings that \
-                             it took before: {}",
-                            refused.message
-                        )
-                    })
-                }),
-                refused,
-            },
+            config: self.config_status(),
             nearly_full: (state.usage.iter())
                 .filter_map(|(volume, usage)| Some((volume.clone(), usage.step?)))
                 .collect(),
@@ -142,6 +111,42 @@ impl Pilot {
             log: state.log,
             blocked: state.blocked.clone().or_else(|| state.no_vote.clone()),
             operations: self.recent_operations(),
+        }
+    }
+
+    fn config_status(&self) -> ConfigStatus {
+        let state = self.state.borrow();
+        let manifest = self.image.as_ref().ok().map(|image| &image.manifest);
+        let running = state.engine.running.is_some();
+        let refused = manifest.and_then(|manifest| {
+            let wanted = state.wanted(&self.member.id, manifest);
+            state.last_good.refused(&wanted)
+        });
+        ConfigStatus {
+            applied_generation: running.then_some(state.session.applied_generation),
+            pending_restart: spool::pending_restart(&state),
+            applied: if running {
+                state.session.applied.clone()
+            } else {
+                BTreeMap::default()
+            },
+            durability: if state.election.is_some() {
+                state.promises
+            } else {
+                state.session.durability.filter(|_| running)
+            },
+            memory_bytes: Some(state.session.raised_memory).filter(|bytes| running && *bytes > 0),
+            error: state.config_error.clone().or_else(|| {
+                refused.as_ref().map(|refused| {
+                    let keys = refused.keys.join(", ");
+                    format!(
+                        "the engine does not start with {keys}, it runs with the settings that \
+                             it took before: {}",
+                        refused.message
+                    )
+                })
+            }),
+            refused,
         }
     }
 

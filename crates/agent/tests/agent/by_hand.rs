@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{MEMBER, TestMember, UID, agent_binary};
+use crate::support::{MEMBER, TestMember, UID, agent_binary, view};
 
 /// Calls by hand; exit code of the agent, what it printed, what it complained about.
 fn call(member: &TestMember, words: &[&str]) -> (Option<i32>, Value, String) {
@@ -127,4 +127,39 @@ fn what_cannot_be_called_by_hand_is_refused_with_its_reason() {
         assert_eq!(code, Some(2), "{said}");
         assert!(said.contains(reason), "{said}");
     }
+}
+
+#[test]
+fn more_memory_is_told_to_the_engine_once_the_container_has_it_and_a_person_sees_that() {
+    let mut member = TestMember::new(&["render", "health", "role", "found", "reconfigure"]);
+    member.edit_manifest("standard: \"0.1\"", "standard: \"0.5\"\nresize: [memory]");
+    member.start_founded();
+    member.behave("reconfigure", "exit 30");
+    let mut more = view(3, true);
+    more.components
+        .entry("data".into())
+        .or_default()
+        .resources
+        .memory_bytes = 2 << 30;
+    member.show(&more);
+    std::fs::create_dir_all(member.path("sys/fs/cgroup")).unwrap();
+    std::fs::write(member.path("sys/fs/cgroup/memory.max"), "2147483648\n").unwrap();
+    member.wait("it fails", || member.status().config.error.is_some());
+    assert_eq!(member.status().config.memory_bytes, None);
+    member.behave(
+        "reconfigure",
+        r#"echo '{"output": {}}' >$DB_RESULT; exit 0"#,
+    );
+    member.wait("it is told", || {
+        member.status().config.memory_bytes == Some(2 << 30)
+    });
+    let mut status = std::process::Command::new(agent_binary());
+    let said = status
+        .args(["status", "--root"])
+        .arg(member.path(""))
+        .output()
+        .unwrap();
+    let said: Value = serde_json::from_slice(&said.stdout).unwrap();
+    assert_eq!(said["status"]["config"]["memoryBytes"], 2u64 << 30);
+    assert_eq!(said["status"]["engine"]["starts"], 1);
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: whose turn it is stands in the Operation before that member is asked; its agent does one id once.
 
-use backlot_standard::changes::TaskPlace;
+use backlot_standard::changes::{Task, TaskPlace};
 use backlot_standard::operation::OperationState;
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::verb::Verb;
@@ -17,16 +17,7 @@ use crate::course::Course::{self, Complete, Refused, Waits};
 pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step) -> Course {
     let offered = &group.wanted.manifest.maintenance;
     let Some(task) = offered.iter().find(|task| task.name == name) else {
-        let names: Vec<_> = offered.iter().map(|task| &*task.name).collect();
-        let names = if names.is_empty() {
-            "none".to_owned()
-        } else {
-            names.join(", ")
-        };
-        return Refused(
-            "NoSuchTask",
-            format!("spec.maintain.task: there is no {name}; this type has {names}"),
-        );
+        return no_such_task(name, offered);
     };
     let mut members: Vec<_> = group
         .record
@@ -38,7 +29,18 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
     let is_once = task.runs_on == TaskPlace::Leader;
     members.sort_by_key(|member| group.is_leader(member) != is_once);
     let status = &mut step.status;
-    if let Some(member) = status.to.clone().filter(|member| members.contains(&member)) {
+    // After a failover the next leader is asked.
+    let is_deposed = |member: &String| {
+        is_once
+            && group
+                .acting_leader()
+                .is_some_and(|leader| leader != *member)
+    };
+    if let Some(member) = status
+        .to
+        .clone()
+        .filter(|member| members.contains(&member) && !is_deposed(member))
+    {
         let id = format!("maintain/{uid}/{member}");
         let report = group.operation_report(&member, &id);
         match report.map(|report| (report, report.state)) {
@@ -55,14 +57,8 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
                     how_far(report),
                     status.done.len()
                 );
-                step.requests.extend(report.is_none().then(|| Request {
-                    id: Some(id),
-                    member,
-                    verb: Verb::Maintain,
-                    subject: None,
-                    reason: Reason::Config,
-                    params: Map::from_iter([("task".to_owned(), json!(name))]),
-                }));
+                step.requests
+                    .extend(report.is_none().then(|| request(id, member, name)));
                 return Waits("Maintaining", message);
             }
         }
@@ -84,4 +80,28 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
     };
     status.to = Some((*next).clone());
     Waits("Maintaining", format!("{next} is next"))
+}
+
+fn no_such_task(name: &str, offered: &[Task]) -> Course {
+    let names: Vec<_> = offered.iter().map(|task| &*task.name).collect();
+    let names = if names.is_empty() {
+        "none".to_owned()
+    } else {
+        names.join(", ")
+    };
+    Refused(
+        "NoSuchTask",
+        format!("spec.maintain.task: there is no {name}; this type has {names}"),
+    )
+}
+
+fn request(id: String, member: String, name: &str) -> Request {
+    Request {
+        id: Some(id),
+        member,
+        verb: Verb::Maintain,
+        subject: None,
+        reason: Reason::Config,
+        params: Map::from_iter([("task".to_owned(), json!(name))]),
+    }
 }

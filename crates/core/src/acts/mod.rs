@@ -145,12 +145,11 @@ fn place(operation: &Operation) -> (Option<Time>, String) {
     (operation.creation_timestamp(), operation.name_any())
 }
 
-/// Restarts and maintenance wait for all that is earlier. What may be their cure waits only for its own kind.
+/// Restarts and maintenance wait for all that is earlier. What may be their cure does not: rebuilds take their turns by themselves.
 fn waits_for(operation: &Operation, other: &Operation) -> bool {
     let (own, its): (&OperationSpec, _) = (&operation.spec, &other.spec);
     let conflicts = own.restart.is_some()
         || own.maintain.is_some()
-        || own.rebuild.is_some() && its.rebuild.is_some()
         || own.switchover.is_some() && its.switchover.is_some();
     // Who has begun is not put back by one of the same second that is seen later.
     let said = operation
@@ -226,6 +225,27 @@ fn why_it_ends(
     is_late.then(|| (None, format!("given up after {limit} seconds")))
 }
 
+/// The Database, if anything can be done with it now.
+fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted), Course> {
+    Err(match facts.database {
+        None => Waits(
+            "NoDatabase",
+            format!("spec.database: there is no {name} in this namespace"),
+        ),
+        Some((_, None)) => Waits(
+            "NotObserved",
+            format!("members of {name} are not known now: see its conditions"),
+        ),
+        Some((_, Some(wanted))) if wanted.paused => {
+            Waits("Paused", format!("spec.paused of {name} is set"))
+        }
+        Some((_, Some(wanted))) if wanted.stopped => {
+            Waits("Stopped", format!("spec.stopped of {name} is set"))
+        }
+        Some((snapshot, Some(wanted))) => return Ok((snapshot, wanted)),
+    })
+}
+
 fn act(
     facts: Facts<'_>,
     operation: &Operation,
@@ -233,27 +253,9 @@ fn act(
     order: &mut DatabaseStatus,
 ) -> Course {
     let (spec, uid) = (&operation.spec, operation.uid().unwrap_or_default());
-    let name = &spec.database;
-    let (snapshot, wanted) = match facts.database {
-        None => {
-            return Waits(
-                "NoDatabase",
-                format!("spec.database: there is no {name} in this namespace"),
-            );
-        }
-        Some((_, None)) => {
-            return Waits(
-                "NotObserved",
-                format!("members of {name} are not known now: see its conditions"),
-            );
-        }
-        Some((_, Some(wanted))) if wanted.paused => {
-            return Waits("Paused", format!("spec.paused of {name} is set"));
-        }
-        Some((_, Some(wanted))) if wanted.stopped => {
-            return Waits("Stopped", format!("spec.stopped of {name} is set"));
-        }
-        Some((snapshot, Some(wanted))) => (snapshot, wanted),
+    let (snapshot, wanted) = match active(facts, &spec.database) {
+        Ok(database) => database,
+        Err(course) => return course,
     };
     let (groups, _) = groups(snapshot, wanted);
     let is_taken = is_taken(order, operation);

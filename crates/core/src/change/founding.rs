@@ -17,7 +17,7 @@ use crate::adoption::has_older_volume;
 use crate::cluster::Group;
 use crate::plan::{Event, Plan};
 use crate::reason::{Activity, creating, stuck, working};
-use crate::{founding_record, names, objects, origin, protection};
+use crate::{founding_record, names, objects, origin};
 
 /// How long a leader may go without hearing a majority: longer than a busy node holds up a process, short
 /// enough for a new leader within seconds.
@@ -236,7 +236,7 @@ fn operate(
 fn awaited_restore(group: &Group<'_>, founder: &MemberStatus) -> Option<Activity> {
     let holds_data = group.record.component == group.wanted.manifest.bound_component();
     let comes_first = holds_data && !group.wanted.manifest.restores_running();
-    protection::awaited(&group.snapshot.database, &founder.member)
+    origin::awaited(&group.snapshot.database, &founder.member)
         .filter(|_| comes_first && !founder.restored)
 }
 

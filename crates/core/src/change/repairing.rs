@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::joining::has_failed;
 use super::misplacement::{Misplacement, out_of_reach};
 use super::turns::describe;
+use super::upgrading::why_halted;
 use crate::adoption::has_older_volume;
 use crate::cluster::{Group, is_coming_up, stays};
 use crate::plan::Plan;
@@ -53,8 +54,10 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             // It never left the revision that is wanted again.
             member.revision = group.revision;
         }
-        let is_due =
-            member.revision != group.revision && is_down(member) && !awaits_node(group, member);
+        let is_due = member.revision != group.revision
+            && is_down(member)
+            && !awaits_node(group, member)
+            && why_halted(group).is_none();
         if is_due && !is_risky(member) && !group.is_volume_deleted(&member.name) {
             // With the wanted nodes its pod might never start.
             if let Some(why) = out_of_reach(group, member).filter(|_| member.incarnation.is_some())

@@ -187,6 +187,25 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     Progress::Settled
 }
 
+/// The last step as a person approves it.
+fn last_plan(group: &Group<'_>, from: &str) -> HeldPlan {
+    let (wanted, to) = (group.wanted, &group.wanted.manifest.version);
+    HeldPlan {
+        hash: gates::hash(&json!([
+            wanted.cluster_uid,
+            from,
+            wanted.image,
+            group.revision
+        ])),
+        changes: vec![format!("the last step of the upgrade from {from}")],
+        point_of_no_return: wanted
+            .manifest
+            .upgrade
+            .from(from)
+            .and_then(|range| point_of_no_return(range, to)),
+    }
+}
+
 /// Whether `upgrade-step` is done.
 fn last_step(
     group: &Group<'_>,
@@ -201,20 +220,7 @@ fn last_step(
         return false;
     }
     if !upgrade.passed {
-        let held = HeldPlan {
-            hash: gates::hash(&json!([
-                wanted.cluster_uid,
-                from,
-                wanted.image,
-                group.revision
-            ])),
-            changes: vec![format!("the last step of the upgrade from {from}")],
-            point_of_no_return: wanted
-                .manifest
-                .upgrade
-                .from(from)
-                .and_then(|range| point_of_no_return(range, to)),
-        };
+        let held = last_plan(group, from);
         if let Some(why) = gates::why_held(group.snapshot, &wanted.policy, &held) {
             plan.activities.push(why);
             plan.held = Some(held);

@@ -13,9 +13,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 
 use super::mover::{self, Run, Work};
-use super::restoring::{self, RESTORING};
+use super::restoring;
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, find, is_open, since, snapshots, taking};
 use crate::course::Course::{self, Complete, Refused, Waits};
+use crate::origin::RESTORING;
 use crate::origin::VERIFICATION_FAILED;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::ImageFacts;
@@ -148,7 +149,13 @@ fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Re
     taking::method(subject)?;
     // New members are made from the spec as it is, and from the class.
     let is_offered = matches!(subject.snapshot.image, ImageFacts::Usable(_));
-    if !is_offered || validate::check(subject.snapshot).is_err() {
+    let validation = validate::validate(subject.snapshot);
+    if validation.held.is_some() {
+        return refused(
+            "a plan of the Database waits, which new members would follow; approve it or take it back",
+        );
+    }
+    if !is_offered || !validation.refusals.is_empty() {
         return refused(
             "the Database's spec is refused, or its class no longer offers its version",
         );

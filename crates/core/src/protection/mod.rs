@@ -41,7 +41,6 @@ use stores::Offers;
 
 pub use crate::origin::RESTORED;
 pub use pod::{listing_pod, mover_pod};
-pub(crate) use restoring::awaited;
 pub use verifying::trial_name;
 
 /// Condition of a Database: its backups are as its settings want them.
@@ -280,6 +279,14 @@ impl<'a> Subject<'a> {
             is_true(&status.conditions, "Ready")
                 || available.is_some_and(|it| it.reason == origin::LOADING)
         })
+    }
+
+    /// The engine version that has written its data: during an upgrade the older one, which can take a backup back.
+    fn version(self) -> String {
+        let status = self.database().status.as_ref();
+        status
+            .and_then(|it| it.version.clone())
+            .unwrap_or_else(|| self.wanted.manifest.version.clone())
     }
 
     fn is_closed(self) -> bool {

@@ -3,34 +3,20 @@
 //!
 //! Invariant: while `spec.restoreFrom` is there, no client is let in before a member says that it has a whole backup.
 
+use backlot_api::DatabaseStatus;
 use backlot_api::job::{Choice, Outcome, Task};
 use backlot_api::protection::{RestoreFrom, Volume};
-use backlot_api::{Database, DatabaseStatus};
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::mover::{self, Run, Work};
 use super::{Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, since, snapshots};
 use crate::founding_record;
-use crate::origin::{self, RESTORE_FAILED, VERIFICATION_FAILED};
-use crate::reason::{Activity, Refusal, refuse, stuck, working};
+use crate::origin::{self, RESTORE_FAILED, RESTORING, VERIFICATION_FAILED};
+use crate::reason::{Refusal, refuse};
 
-/// Reason of the condition while all goes well.
-pub(super) const RESTORING: &str = "Restoring";
 /// Seconds until a restore that failed is begun anew.
 const AGAIN: i64 = 30;
-
-/// What a founder waits for that has no backup yet, if it is to have one.
-pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
-    let (from, told) = (origin::of(database)?, origin::told(database));
-    Some(match told.filter(|told| told.reason != RESTORING) {
-        Some(told) => stuck(RESTORE_FAILED, told.message.clone()),
-        None => working(
-            RESTORING,
-            format!("{founder} is given a backup of {}", from.database),
-        ),
-    })
-}
 
 /// Moves a restore on; answers whether backups have to wait for it.
 pub(super) fn advance(

@@ -254,7 +254,7 @@ fn content(subject: Subject<'_>, backup: &Backup, leader: &MemberStatus) -> Cont
     Content {
         backup: backup.uid().unwrap_or_default(),
         engine: subject.wanted.manifest.engine.clone(),
-        version: subject.wanted.manifest.version.clone(),
+        version: subject.version(),
         member: leader.member.clone(),
         term: leader.role.as_ref().and_then(|role| role.term),
         incarnation: leader.incarnation.clone(),

@@ -275,7 +275,7 @@ fn order(
         name: backup.name_any(),
         is_scheduled: label(backup, labels::SCHEDULED).is_some(),
         engine: manifest.engine.clone(),
-        version: manifest.version.clone(),
+        version: subject.version(),
         method: method.clone(),
         about: json!({"spec": database.spec, "manifest": manifest, "groups": groups}),
         keep: settings.map(|settings| settings.policy.keep.unwrap_or(Keep::USUAL)),

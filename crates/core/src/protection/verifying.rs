@@ -10,6 +10,8 @@ use kube::{Resource as _, ResourceExt as _};
 
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say, since, taken};
 use crate::origin::{RESTORE_FAILED, VERIFICATION_FAILED};
+use crate::quantity::show_bytes;
+use crate::volumes;
 
 /// Condition of a Backup.
 pub(super) const VERIFIED: &str = "Verified";
@@ -146,6 +148,22 @@ fn trial(subject: Subject<'_>, settings: &BackupSettings, backup: &Backup) -> Da
         }),
         ..source.clone()
     };
+    if wanted.growth.is_some() {
+        // As large as the source has grown; `max` is not below that.
+        let claims = subject
+            .snapshot
+            .objects
+            .claims
+            .iter()
+            .filter_map(|claim| volumes::requested(claim));
+        let largest = claims.max().min(wanted.growth.map(|it| it.max));
+        spec.storage.size = largest
+            .map(|bytes| show_bytes(bytes).as_str().into())
+            .or(spec.storage.size);
+        spec.components
+            .values_mut()
+            .for_each(|it| it.storage_size = None);
+    }
     spec.components
         .values_mut()
         .filter(|_| !is_spread)

@@ -108,25 +108,29 @@ pub(super) fn judge(
             .iter()
             .any(|it| it.policy.approval == Some(Approval::Manual))
     {
-        // So that an approval counts once.
-        let last = snapshot
-            .database
-            .status
-            .as_ref()
-            .and_then(|it| it.last_approved.as_ref());
-        let specs = (
-            accepted_spec(snapshot).map(planned),
-            planned(&snapshot.database.spec),
-        );
-        preview.approval = Some(gates::hash(&json!([
-            wanted.cluster_uid,
-            before.image,
-            wanted.image,
-            specs,
-            last
-        ])));
+        preview.approval = Some(hash(snapshot, before, wanted));
     }
     Ok(preview)
+}
+
+fn hash(snapshot: &Snapshot, before: &Wanted, wanted: &Wanted) -> String {
+    // So that an approval counts once.
+    let last = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.last_approved.as_ref());
+    let specs = (
+        accepted_spec(snapshot).map(planned),
+        planned(&snapshot.database.spec),
+    );
+    gates::hash(&json!([
+        wanted.cluster_uid,
+        before.image,
+        wanted.image,
+        specs,
+        last
+    ]))
 }
 
 /// The plan, while it must not begin.

@@ -82,13 +82,16 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
 }
 
 /// Domains of labels and annotations by which a pod gets networks, privileges or a sidecar, or is taken for another one.
-const RESERVED: [&str; 8] = [
+const RESERVED: [&str; 11] = [
     "backlot.dev",
     "kubernetes.io",
     "k8s.io",
     "cncf.io",
     "projectcalico.org",
     "cilium.io",
+    "ovn.org",
+    "openshift.io",
+    "amazonaws.com",
     "istio.io",
     "linkerd.io",
 ];
@@ -125,6 +128,8 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
                 key,
                 "names, and values of labels, are made of letters, digits, -, _ and .",
             ));
+        } else if key.starts_with("io.") {
+            refusals.push(refusal(field, key, "container runtimes read such names"));
         } else if RESERVED
             .iter()
             .any(|it| domain.ends_with(&format!(".{it}")))

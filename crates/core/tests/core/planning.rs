@@ -178,6 +178,14 @@ fn what_gives_a_pod_privileges_is_refused() {
             json!({"podAnnotations": {"k8s.v1.cni.cncf.io/networks": "admin"}}),
             false,
         ),
+        (
+            json!({"podAnnotations": {"iam.amazonaws.com/role": "admin"}}),
+            false,
+        ),
+        (
+            json!({"podAnnotations": {"io.kubernetes.cri-o.Devices": "/dev/sda"}}),
+            false,
+        ),
         (json!({"priorityClassName": "system-node-critical"}), false),
     ] {
         let mut world = World::new(Shape::Quorum, json!({"placement": placement}));

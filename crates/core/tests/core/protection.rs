@@ -258,6 +258,12 @@ fn no_member_stops_for_a_restore_in_place_without_consent_and_a_backup() {
     refused.answer(&json!({"restored": {"backup": "nightly", "time": refused.now}}));
     assert!(said(&refused).contains("spec is refused") && !stops_members(&refused));
 
+    let mut held = restored_in_place(None);
+    held.world
+        .edit(json!({"changes": {"approval": "Manual"}, "members": 5}));
+    held.answer(&json!({"restored": {"backup": "nightly", "time": held.now}}));
+    assert!(said(&held).contains("a plan of the Database waits") && !stops_members(&held));
+
     let mut found = restored_in_place(None);
     assert!(!stops_members(&found));
     found.answer(&json!({"restored": {"backup": "nightly", "time": found.now}}));
@@ -301,4 +307,29 @@ fn a_store_that_is_away_costs_no_spool_and_silent_members_protect_nothing() {
     scene.world.silent.insert("orders-0".into(), 1000);
     scene.settle();
     scene.assert("Protected", "False LogBehind");
+}
+
+#[test]
+fn a_backup_names_the_version_that_members_run_and_its_trial_has_their_room() {
+    let growth = json!({"autoGrow": {"step": "1Gi", "max": "9Gi"}});
+    let mut scene = Scene::new(
+        json!({"members": 3, "storage": growth, "backup": {"store": "vault", "verify": "weekly"}}),
+    );
+    scene.world.full.insert("orders-0".into(), (80, 1));
+    scene.world.settle();
+    scene
+        .world
+        .edit(json!({"changes": {"window": {"schedule": "0 2 * * *", "duration": "1h"}}}));
+    let mut newer = scene.world.image.clone();
+    (newer.pinned, newer.manifest.version) = ("acme@sha256:2".into(), "1.2.4".into());
+    scene.world.publish(newer);
+    scene.world.settle();
+    scene.settle();
+    assert!(
+        json!(scene.task())
+            .to_string()
+            .contains(r#""version":"1.2.3""#)
+    );
+    scene.complete("a", &["a"]);
+    assert_eq!(json!(scene.trial)["spec"]["storage"]["size"], "2Gi");
 }

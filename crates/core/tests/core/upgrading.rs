@@ -2,6 +2,7 @@
 
 use backlot_api::DatabaseClass;
 use backlot_core::snapshot::UsableImage;
+use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
@@ -269,6 +270,8 @@ fn a_point_that_is_passed_during_a_pause_is_passed() {
     world.until("one has its new pod", |world| on_new(world) == 1);
     world.edit(json!({"paused": true}));
     world.settle();
+    world.edit(json!({"paused": false, "stopped": true}));
+    world.settle();
     revert(&mut world, Shape::Quorum);
     assert!(world.refusals()[0].contains("passed its point of no return"));
 }
@@ -323,6 +326,8 @@ fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
             .condition("Progressing")
             .starts_with("False AwaitsBackup")
     );
+    world.agents.get_mut("orders-1").unwrap().phase = EnginePhase::Crashed;
+    world.settle();
     assert_eq!(on_new(&world), 0);
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backlot_api::Operation;
+use backlot_api::{Database, Operation};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_operator::acts::Acts;
@@ -60,5 +60,57 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         assert_eq!(conditions[1].reason, "NotSupported", "{fault:?}");
         let changes = connection.writes().into_iter().filter(|it| it.changed);
         assert_eq!(changes.count(), 1, "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_is_ordered_once_whatever_is_lost_on_the_way() {
+    for fault in [
+        Fault::Disconnect,
+        Fault::LoseReply,
+        Fault::Conflict,
+        Fault::InternalErrorAfter,
+    ] {
+        let mut world = World::with_database(Elections::Engine, json!({"members": 3})).await;
+        let operation: Operation = from(json!({
+            "apiVersion": "backlot.dev/v1alpha1",
+            "kind": "Operation",
+            "metadata": {"name": "anew", "namespace": NAMESPACE},
+            "spec": {"database": NAME, "rebuild": {"member": format!("{NAME}-1")}, "notAfter": "2999-01-01T00:00:00Z"},
+        }));
+        world.server.create(&operation).unwrap();
+        let path = format!("/databases/{NAME}/status");
+        world.connection.inject(
+            When::Matching {
+                method: Some(Method::PUT),
+                path,
+                times: 1,
+            },
+            fault,
+        );
+        let key = Key {
+            namespace: NAMESPACE.to_owned(),
+            name: "anew".to_owned(),
+        };
+        let epoch = world.epoch;
+        let operator = Arc::new(world.new_operator());
+        let acts = Acts::new(Arc::clone(&operator));
+        for _ in 0..4 {
+            let (caches, server) = (&operator.caches, &world.server);
+            caches
+                .operations
+                .take("", Event::Apply(server.get(NAMESPACE, "anew").unwrap()));
+            caches
+                .databases
+                .take("", Event::Apply(server.get(NAMESPACE, NAME).unwrap()));
+            drop(acts.reconcile(&key, epoch).await);
+        }
+        let database: Database = world.server.get(NAMESPACE, NAME).unwrap();
+        let status = database.status.unwrap();
+        assert_eq!(
+            (status.requests.len(), status.groups[0].changes.len()),
+            (1, 1),
+            "{fault:?}"
+        );
     }
 }
