@@ -122,14 +122,25 @@ fn reboot(scene: &Scene, nodes: &[&str]) -> Result<()> {
         .map(drop)
 }
 
+/// Waits until every member says this of itself.
+fn all_say(load: &Load, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+    wait_for(what, LIMIT, || {
+        // Each look is an exec in every member.
+        sleep(Duration::from_secs(3));
+        let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
+        let members = seen.as_object().context("no members")?.values();
+        Ok(
+            (members.filter(|it| holds(&it["status"])).count() == load.members as usize)
+                .then_some(()),
+        )
+    })
+}
+
 /// Until every member says so itself, and then the Database.
 fn is_whole(load: &Load) -> Result<()> {
     load.resume()?;
-    wait_for("every member serves", LIMIT, || {
-        let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
-        let members = seen.as_object().context("no members")?.values();
-        let ready = members.filter(|it| it["status"]["health"]["ready"] == true);
-        Ok((ready.count() == load.members as usize).then_some(()))
+    all_say(load, "every member serves", |it| {
+        it["health"]["ready"] == true
     })?;
     load.database.wait_ready(load.members)
 }
@@ -268,21 +279,13 @@ fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
         load.database.edit(&json!({"members": load.members}))?;
         load.order("wait", &[])?;
         load.database.wait_true("UpToDate")?;
-        let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
-        for (key, value) in load
-            .database
-            .profile
-            .live
-            .iter()
-            .chain(&load.database.profile.restart)
-        {
-            let mut members = seen.as_object().context("no members")?.values();
-            ensure!(
-                members.all(|it| it["status"]["config"]["applied"][key] == *value),
-                "{key} is not in force"
-            );
-        }
-        Ok(())
+        let profile = &load.database.profile;
+        let settings = profile.live.iter().chain(&profile.restart);
+        all_say(load, "settings are in force", |it| {
+            settings
+                .clone()
+                .all(|(key, value)| it["config"]["applied"][key] == *value)
+        })
     })
 }
 

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 /// Time for a member's answer; one on a dead node never gives any.
-const PATIENCE: Duration = Duration::from_secs(8);
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What members say of themselves, by name.
 pub type Inspections = BTreeMap<String, Inspection>;
