@@ -26,6 +26,7 @@ const PATIENCE: u32 = 120;
 
 /// Creates an Operation with this act, and waits for its end.
 pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()> {
+    named.running(&client).await?;
     act["database"] = json!(named.database);
     let operation = Operation::new("", serde_json::from_value(act)?);
     named
@@ -48,7 +49,7 @@ pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Resul
     open.retain(|it| only.is_none_or(|name| it.name_any() == name));
     ensure!(
         !open.is_empty(),
-        "{} has no such Operation that could be cancelled",
+        "{} has no such Operation that could be cancelled; an edit is taken back by setting the spec back",
         named.database
     );
     // The last first, so that none gets its turn meanwhile.

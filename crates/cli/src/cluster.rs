@@ -134,6 +134,15 @@ impl Named {
         Ok(self.api::<Database>(client).get(&self.database).await?)
     }
 
+    /// The object, unless it is stopped.
+    pub async fn running(&self, client: &Client) -> Result<Database> {
+        let (database, name) = (self.get(client).await?, &self.database);
+        if database.spec.stopped {
+            bail!("{name} is stopped: kubectl backlot start {name}");
+        }
+        Ok(database)
+    }
+
     /// Objects of a kind that belong to the Database's cluster.
     pub async fn own<K>(&self, client: &Client, database: &Database) -> Result<Vec<K>>
     where

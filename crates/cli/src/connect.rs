@@ -36,7 +36,7 @@ pub async fn connect(
     Arguments { named, arguments }: Arguments,
     limit: Duration,
 ) -> Result<()> {
-    let database = named.get(&client).await?;
+    let database = named.running(&client).await?;
     let pinned = database.status.as_ref().and_then(|it| it.image.as_deref());
     let pinned = pinned.context("it has no members yet")?;
     let images = Api::<DatabaseImage>::all(client.clone())

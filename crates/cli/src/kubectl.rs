@@ -33,6 +33,15 @@ fn not_run(error: std::io::Error) -> anyhow::Error {
     }
 }
 
+/// Before a field that it does not know, the API server quotes the whole object.
+fn gist(said: &str) -> &str {
+    let unknown = said.rsplit_once("strict decoding error: ");
+    unknown
+        .map_or(said, |(_, fields)| fields)
+        .trim()
+        .trim_start_matches("error: ")
+}
+
 impl Kubectl {
     fn command(&self, namespace: Option<&str>, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
@@ -61,11 +70,7 @@ impl Kubectl {
         }
         let output = child.wait_with_output().await?;
         let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "{}",
-            said.trim().trim_start_matches("error: ")
-        );
+        ensure!(output.status.success(), "{}", gist(&said));
         Ok(String::from_utf8(output.stdout)?)
     }
 
@@ -99,5 +104,14 @@ impl Kubectl {
         };
         let answers = futures::future::join_all(pods.iter().map(ask)).await;
         answers.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_typo_is_told_in_one_line() {
+        let said = "The request is invalid: patch: Invalid value: \"{…}\": strict decoding error: unknown field \"spec.membrs\"\n";
+        assert_eq!(super::gist(said), "unknown field \"spec.membrs\"");
     }
 }

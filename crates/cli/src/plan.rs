@@ -10,6 +10,7 @@ use backlot_core::snapshot::{Answers, Objects, Observed, OperatorFacts, Snapshot
 use backlot_core::validate;
 use clap::Args;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
@@ -98,7 +99,7 @@ pub async fn approve(client: Client, named: Named, hash: String) -> Result<()> {
     let held = held.with_context(|| format!("no plan of {name} waits"))?;
     ensure!(
         held.hash == hash,
-        "another plan waits by now: see kubectl backlot plan {name}"
+        "the plan that waits has another hash: see kubectl backlot plan {name}"
     );
     let patch = Patch::Merge(json!({"metadata": {"annotations": {labels::APPROVED: hash}}}));
     named
@@ -202,6 +203,17 @@ async fn plan(
         .iter()
         .map(|(name, it)| (name.clone(), it.used_bytes))
         .collect();
+    if let Some(class) = &database.spec.storage.class_name {
+        // Not a refusal: volumes that were made by hand need none, and not everybody may look.
+        let found = Api::<StorageClass>::all(client.clone())
+            .get_opt(class)
+            .await;
+        let note =
+            format!("THERE IS NO StorageClass {class}: new members may wait for volumes for ever.");
+        report
+            .notes
+            .extend(matches!(found, Ok(None)).then_some(note));
+    }
     let rests = database.spec.paused || database.spec.stopped;
     report.notes.extend(
         rests.then(|| "It is paused or stopped: the plan begins when it goes on.".to_owned()),

@@ -57,7 +57,7 @@ pub fn text(report: &Report) -> String {
         }
         ([], []) if preview.stops.is_some() => format!("{database}: all members start\n"),
         ([], []) => format!("{database}: nothing changes for its members\n"),
-        ([], _) => format!("{database}: still to come\n"),
+        ([], _) => format!("{database}: to be done\n"),
         (changes, []) => format!(
             "{database}: {}\nNo member restarts or moves.\n",
             changes.join(", ")
@@ -86,7 +86,7 @@ pub fn text(report: &Report) -> String {
         .steps
         .iter()
         .any(|it| matches!(it.action, Action::Move | Action::MoveOrRestart));
-    let moves = moves.then(|| "A moved member gets a successor with another name; what becomes of its volumes says deletionPolicy.".to_owned());
+    let moves = moves.then(|| "A moved member gets a successor with another name; deletionPolicy decides whether its old volumes stay.".to_owned());
     let window = preview.window_opens.map(|opens| {
         format!("Restarts and moves wait for the maintenance window, which opens at {opens}.")
     });

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::changes::{PointOfNoReturn, line};
-use backlot_standard::manifest::{Elections, Leadership};
+use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -189,9 +189,8 @@ fn membership(
                 .or_else(|| change::why_not_all_move(group));
             Action::Move
         };
-        preview
-            .steps
-            .push(step(group, action, member, vec![why.to_string()]));
+        let why = [vec![why.to_string()], change::differences_of(group, member)].concat();
+        preview.steps.push(step(group, action, member, why));
     }
     staying
 }
@@ -240,8 +239,7 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
 
 fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<String>) -> Step {
     let (manifest, members) = (&group.wanted.manifest, group.component.members);
-    let leads =
-        group.is_leader(&member.name) && group.component.declared.leader != Leadership::None;
+    let leads = group.is_leader(&member.name);
     let has_elections = group.record.leader.is_none() || group.record.lease_milliseconds.is_some();
     let votes = group.wanted.root(&group.record.component) == group.record.component;
     let is_needed = members == 1

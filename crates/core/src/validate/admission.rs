@@ -71,7 +71,7 @@ pub(super) fn judge(
         .find(moves)
         .zip(preview.impossible.as_ref())
     {
-        let what = step.why.join(", ");
+        let what = step.why.first().cloned().unwrap_or_default();
         return Err(refuse(
             "MoveRefused",
             format!("spec.storage: {what} refused: {why}. Set it back"),

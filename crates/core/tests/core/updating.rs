@@ -273,7 +273,7 @@ fn volumes_grow_while_members_run() {
         assert!(world.condition("Progressing").contains("VolumeGrowing"));
         world.settle();
         let all = world.objects.claims.len();
-        assert_eq!(sizes(&world), vec!["2147483648"; all], "{shape:?}");
+        assert_eq!(sizes(&world), vec!["2Gi"; all], "{shape:?}");
         assert_eq!(world.objects.pods, pods, "{shape:?}: nobody restarts");
     }
 }
@@ -304,7 +304,7 @@ fn volumes_that_grow_only_when_they_are_mounted_get_new_pods_one_by_one() {
         assert!(progress.contains("with a new pod"), "{shape:?} {progress}");
         world.settle();
         let all = world.objects.claims.len();
-        assert_eq!(sizes(&world), vec!["2147483648"; all], "{shape:?}");
+        assert_eq!(sizes(&world), vec!["2Gi"; all], "{shape:?}");
         assert!(world.condition("Ready").starts_with("True"), "{shape:?}");
         let pods = world.objects.pods.clone();
         world.wait(60);
