@@ -192,7 +192,14 @@ fn in_restart_order<'a>(group: &'a Group<'_>, next: &GroupStatus) -> Vec<&'a Mem
         .filter_map(|member| group.status(&member.name));
     let pending = statuses.flat_map(|status| {
         let keys = status.config.pending_restart.iter();
-        keys.map(|key| (key, status.config.applied.get(key)))
+        let told = keys.map(|key| (key, status.config.applied.get(key)));
+        // The first pod may be due before agents have heard of the settings.
+        let runs = status.engine.phase == EnginePhase::Running;
+        told.chain(
+            turns::restarts_for(group, &status.config.applied)
+                .into_iter()
+                .filter(move |_| runs),
+        )
     });
     let pending = pending.collect();
     in_turn(group, &mut members, &pending);

@@ -219,3 +219,11 @@ fn a_file_without_the_policy_does_not_get_its_edits_through() {
     world.settle();
     assert_eq!(world.members().len(), 3);
 }
+
+#[test]
+fn a_setting_orders_members_also_when_they_get_new_pods_with_it() {
+    let mut world = world(Shape::Quorum, 3);
+    world.edit(json!({"config": {"max-workers": 7}, "resources": {"memory": "3Gi"}}));
+    world.settle();
+    assert_eq!(world.stopped[0], "orders-0");
+}
