@@ -203,17 +203,7 @@ async fn plan(
         .iter()
         .map(|(name, it)| (name.clone(), it.used_bytes))
         .collect();
-    if let Some(class) = &database.spec.storage.class_name {
-        // Not a refusal: volumes that were made by hand need none, and not everybody may look.
-        let found = Api::<StorageClass>::all(client.clone())
-            .get_opt(class)
-            .await;
-        let note =
-            format!("THERE IS NO StorageClass {class}: new members may wait for volumes for ever.");
-        report
-            .notes
-            .extend(matches!(found, Ok(None)).then_some(note));
-    }
+    report.notes.extend(missing_class(client, &database).await);
     let rests = database.spec.paused || database.spec.stopped;
     report.notes.extend(
         rests.then(|| "It is paused or stopped: the plan begins when it goes on.".to_owned()),
@@ -244,6 +234,17 @@ async fn plan(
         ) = (held.changes, held.point_of_no_return, Some(held.hash));
     }
     Ok(report)
+}
+
+/// Not a refusal: volumes that were made by hand need no class, and not everybody may look.
+async fn missing_class(client: &Client, database: &Database) -> Option<String> {
+    let class = database.spec.storage.class_name.as_ref()?;
+    let found = Api::<StorageClass>::all(client.clone())
+        .get_opt(class)
+        .await;
+    let note =
+        format!("THERE IS NO StorageClass {class}: new members may wait for volumes for ever.");
+    matches!(found, Ok(None)).then_some(note)
 }
 
 /// What the operator would see, as far as the person may.
