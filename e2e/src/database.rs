@@ -87,6 +87,16 @@ impl Database {
         }
     }
 
+    /// Name of the application's pod.
+    pub fn client_pod(&self) -> &str {
+        &self.client
+    }
+
+    /// Name of the Secret that it has.
+    pub fn binding(&self) -> &str {
+        &self.binding
+    }
+
     /// The object with this many members.
     pub fn manifest(&self, members: u32) -> Value {
         json!({

@@ -5,6 +5,7 @@
 pub mod cluster;
 pub mod database;
 pub mod faults;
+pub mod knocker;
 pub mod kubectl;
 pub mod load;
 pub mod profile;

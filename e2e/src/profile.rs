@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use backlot_standard::accounts::Grant;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::Manifest;
@@ -52,6 +53,9 @@ pub struct Profile {
     /// What `backlot connect` gives the engine's shell on standard input, and a part of the answer, once record 1 is written.
     #[serde(default)]
     pub shell: Option<[String; 2]>,
+    /// Where the type has accounts: a grant with which `test/client` can write, and one with which it can only read that.
+    #[serde(default)]
+    pub grants: Option<[Grant; 2]>,
     /// What the image's manifest says of changes.
     #[serde(skip)]
     pub offers: Offers,
@@ -171,7 +175,7 @@ impl Profile {
 
     /// A script in the type's folder `test` that only some types have. `copy-zones` runs in a member and prints the
     /// zones of each object's copies, one object a line. `session` runs in an application's pod, writes over one
-    /// connection, and prints a number for each write that is confirmed.
+    /// connection, and prints a number for each write that is confirmed. `once`, of types with TLS, tries one write there.
     pub fn script(&self, name: &str) -> Option<String> {
         let folder = checkout().join("images").join(&self.class).join("test");
         std::fs::read_to_string(folder.join(name)).ok()

@@ -175,6 +175,7 @@ fn profile(class: &str) -> Profile {
         mask: None,
         upgrade: None,
         shell: None,
+        grants: None,
         offers: backlot_e2e::profile::Offers::default(),
         backup: None,
         full_stops_writes: false,

@@ -15,6 +15,7 @@ pub use crate::group::{
 };
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
+pub use crate::tls::{Rotation, Tls, TlsMode, TlsStatus};
 
 /// What a user wants of a database cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,6 +88,9 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::durability")]
     pub durability: Option<DurabilityLevel>,
+    /// TLS of clients and members.
+    #[serde(default, skip_serializing_if = "Tls::is_absent")]
+    pub tls: Tls,
     /// Where members may run.
     #[serde(default)]
     #[x_kube(validation = Rule::new("has(self.zoneLabel) == has(oldSelf.zoneLabel) && \
@@ -270,10 +274,13 @@ pub struct DatabaseStatus {
     /// The last Operations that must not be taken up twice, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<TakenRequest>,
+    /// How far members are with TLS, where the type has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsStatus>,
     /// What can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<ProtectionStatus>,
-    /// Ready, Available, Progressing, Degraded, UpToDate; with backups Protected; after a restore Restored.
+    /// Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }

@@ -61,3 +61,5 @@ pub const CUT_BY: &str = "backlot.dev/cut-by";
 pub const APPROVED: &str = "backlot.dev/approved";
 /// Annotation of a claim that grows by itself: size of the file system that was last found full.
 pub const FULL_AT: &str = "backlot.dev/full-at";
+/// Finalizer of Accounts: the engine drops the user first.
+pub const DROP_USER: &str = "backlot.dev/drop-user";

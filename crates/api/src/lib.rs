@@ -3,6 +3,7 @@
 //!
 //! Invariant: types only. What a field means to a cluster is decided in `backlot-core`.
 
+pub mod account;
 #[expect(
     clippy::duplicated_attributes,
     reason = "each printer column has a type and a path"
@@ -36,10 +37,12 @@ pub mod volume_snapshot;
 mod scalar;
 mod schema;
 mod shared;
+mod tls;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;
 
+pub use account::{Account, AccountSpec, AccountStatus};
 pub use backup::{Backup, BackupSpec, BackupStatus};
 pub use backup_store::{BackupStore, BackupStoreSpec};
 pub use database::{Database, DatabaseSpec, DatabaseStatus};
@@ -53,6 +56,7 @@ pub use volume_snapshot::VolumeSnapshot;
 /// Every definition of a custom resource.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
     vec![
+        Account::crd(),
         Backup::crd(),
         BackupStore::crd(),
         Database::crd(),

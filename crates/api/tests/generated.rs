@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use backlot_api::{Backup, Database, Operation};
+use backlot_api::{Account, Backup, Database, Operation};
 use kube::CustomResourceExt;
 
 fn check(name: &str, text: &str) {
@@ -69,7 +69,12 @@ fn whatever_a_tenant_writes_is_bounded() {
             }
         }
     }
-    for crd in [Backup::crd(), Database::crd(), Operation::crd()] {
+    for crd in [
+        Account::crd(),
+        Backup::crd(),
+        Database::crd(),
+        Operation::crd(),
+    ] {
         let crd = serde_json::to_value(crd).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         check(&schema["properties"]["spec"], "spec");

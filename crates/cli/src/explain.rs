@@ -64,7 +64,8 @@ pub async fn print(client: Client, question: Question) -> Result<()> {
         settings.retain(|key, _| key.contains(part));
         ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
     }
-    let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance});
+    let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
+        "tls": manifest.tls, "accounts": manifest.accounts});
     let more = if question.part.is_none() {
         changes(manifest)
     } else {
@@ -89,7 +90,20 @@ fn changes(manifest: &Manifest) -> String {
         .maintenance
         .iter()
         .map(|it| format!("Task {}: {}.", it.name, it.description));
-    let lines: Vec<_> = resize.chain(ranges).chain(tasks).collect();
+    let tls = manifest.tls.iter().map(|_| "It has TLS.".to_owned());
+    let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
+    let grants = grants.map(|it| {
+        format!(
+            "Accounts get {:?} of the kind {}: {}.",
+            it.access, it.kind, it.description
+        )
+    });
+    let lines: Vec<_> = resize
+        .chain(ranges)
+        .chain(tasks)
+        .chain(tls)
+        .chain(grants)
+        .collect();
     if lines.is_empty() {
         String::new()
     } else {

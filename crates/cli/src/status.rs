@@ -117,6 +117,7 @@ fn conditions(all: &[Condition]) -> String {
         "Progressing",
         "Degraded",
         "UpToDate",
+        "Encrypted",
         "Protected",
         "Restored",
     ];

@@ -9,6 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use backlot_core::tls::Keyring;
+use backlot_standard::tls::AUTHORITIES;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::Value;
 
@@ -81,7 +83,7 @@ impl Kit {
             })
     }
 
-    /// Runs the image's workload in a container of its own.
+    /// Runs the image's workload in a container of its own, with TLS if the binding has it.
     pub fn workload(
         &self,
         mode: &str,
@@ -90,6 +92,26 @@ impl Kit {
         password: &str,
         limit: Duration,
     ) -> Result<String> {
+        let authority = self.binding()?.remove(AUTHORITIES);
+        self.workload_trusting(
+            authority.as_deref(),
+            (mode, records),
+            hosts,
+            password,
+            limit,
+        )
+    }
+
+    /// The same with TLS and this authority in PEM, or in clear text.
+    pub fn workload_trusting(
+        &self,
+        authority: Option<&str>,
+        (mode, records): (&str, u32),
+        hosts: &str,
+        password: &str,
+        limit: Duration,
+    ) -> Result<String> {
+        let authority = format!("WORKLOAD_CA={}", authority.unwrap_or_default());
         let hosts_file = self.world.machine(|machine| machine.hosts_file());
         let label = format!("{LABEL}={}", self.run);
         let volume = format!("{}:/etc/hosts:ro", hosts_file.display());
@@ -117,13 +139,8 @@ impl Kit {
             &self.run,
         ]);
         arguments.extend(["--name", &container, "--volume", &volume, "--env", &hosts]);
-        arguments.extend([
-            "--entrypoint",
-            "/db/test/workload",
-            &self.image,
-            mode,
-            &records,
-        ]);
+        arguments.extend(["--env", &authority, "--entrypoint", "/db/test/workload"]);
+        arguments.extend([&self.image, mode, &records]);
         let mut command = self.engine.command(arguments);
         let mut child = command
             .stdin(Stdio::piped())
@@ -196,6 +213,9 @@ impl Kit {
     /// Values of all generated secrets.
     pub fn secret_values(&self) -> Vec<(String, String)> {
         let secrets: Vec<Secret> = self.world.server.list(NAMESPACE);
+        let keyring = secrets.iter().find_map(|secret| Keyring::of(Some(secret)));
+        // The second line has what is private; the first is mostly the same in all keys.
+        let key = keyring.and_then(|it| Some(it.server.key.lines().nth(2)?.to_owned()));
         let entries = secrets
             .into_iter()
             .flat_map(|secret| secret.data.unwrap_or_default());
@@ -204,6 +224,7 @@ impl Kit {
                 let name = key.strip_prefix("secret.")?.to_owned();
                 Some((name, String::from_utf8(value.0).ok()?))
             })
+            .chain(key.map(|line| ("the key for TLS".to_owned(), line)))
             .collect()
     }
 }

@@ -145,8 +145,9 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         (Verb::Maintain, !manifest.maintenance.is_empty()),
         (
             Verb::Reconfigure,
-            manifest.resize.contains(&Resource::Memory),
+            manifest.resize.contains(&Resource::Memory) || manifest.tls.is_some(),
         ),
+        (Verb::Account, manifest.accounts.is_some()),
     ];
     let lacks = |(verb, is_needed): &(Verb, bool)| {
         *is_needed && !verbs.iter().any(|known| known == verb.name())

@@ -13,9 +13,6 @@ use crate::calendar;
 use crate::reason::{Activity, Refusal, paused, refuse};
 use crate::snapshot::{Snapshot, annotation};
 
-/// A longer time is a mistake.
-const LONGEST: SignedDuration = SignedDuration::from_hours(24 * 366);
-
 /// The name of a plan that consists of this.
 pub(crate) fn hash(content: &Value) -> String {
     let digest = Sha256::digest(content.to_string());
@@ -94,9 +91,7 @@ fn opens(window: &Window, now: Timestamp) -> Result<Timestamp, String> {
 }
 
 fn duration(text: &str) -> Result<SignedDuration, String> {
-    let read = text.parse::<SignedDuration>().ok();
-    read.filter(|it| (SignedDuration::from_mins(1)..=LONGEST).contains(it))
-        .ok_or_else(|| format!("`{text}` is no time from a minute to a year; use e.g. 30m or 4h"))
+    calendar::duration(text, "1m", "366d")
 }
 
 /// What is wrong with a policy.

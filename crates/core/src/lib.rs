@@ -2,10 +2,11 @@
 //!
 //! [`snapshot`] → [`validate`] → [`reconcile`] → [`status`]; [`plan`] holds the types of what is to be
 //! done, [`preview`] tells beforehand what an edit will do, [`build`] makes the objects, [`routes`] the
-//! endpoints, [`class`] looks after images, [`protection`] after backups. Invariant: no IO, no async runtime, no clock, no
+//! endpoints, [`class`] looks after images, [`protection`] after backups, [`tls`] after certificates, [`accounts`] after users. Invariant: no IO, no async runtime, no clock, no
 //! randomness, no environment; `now` is an argument. The same functions serve the operator and
 //! its tests.
 
+pub mod accounts;
 pub mod acts;
 pub mod build;
 pub mod class;
@@ -20,6 +21,7 @@ pub mod reconcile;
 pub mod routes;
 pub mod snapshot;
 pub mod status;
+pub mod tls;
 pub mod validate;
 pub mod view;
 pub mod wanted;
@@ -38,5 +40,6 @@ mod objects;
 pub mod origin;
 mod reason;
 mod revision;
+mod rotation;
 pub mod stopping;
 mod volumes;

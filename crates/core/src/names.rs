@@ -133,6 +133,25 @@ pub fn service_dns(service: &str, namespace: &str, cluster_domain: &str) -> Stri
     format!("{service}.{namespace}.svc.{cluster_domain}")
 }
 
+/// DNS names in the certificate of a Database's engines. The first stands for every member.
+pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
+    let mut names = vec![dns("*", database, namespace, cluster_domain)];
+    names.push(format!("*.{}.{namespace}.svc", members_service(database)));
+    for name in [service(database), read_only_service(database)] {
+        let whole = service_dns(&name, namespace, cluster_domain);
+        names.extend([
+            whole,
+            format!("{name}.{namespace}.svc"),
+            format!("{name}.{namespace}"),
+            name,
+        ]);
+    }
+    names
+}
+
+/// Ending of the name of an Account's binding Secret.
+pub const ACCOUNT_ENDING: &str = "-account";
+
 /// Name of the cluster for its engine: the Database's name and the first eight characters of the
 /// UID.
 pub fn engine_name(database: &str, cluster_uid: &str) -> String {

@@ -123,12 +123,7 @@ pub(crate) fn common(
             least_available(group, next),
         ));
     }
-    let present = |group: &&GroupStatus| group.component == wanted.manifest.bound_component();
-    let bound = next.iter().filter(present).flat_map(|group| &group.members);
-    let members: Vec<_> = bound
-        .filter(|member| member.state != MemberState::Left)
-        .map(|member| member.name.as_str())
-        .collect();
+    let members = build::bound_members(wanted, next);
     if let Some(secret) = objects.secret.as_ref().filter(|_| is_open) {
         let domain = &snapshot.operator.cluster_domain;
         wants.extend(build::binding(wanted, &members, secret, domain));
@@ -144,12 +139,16 @@ pub(crate) fn common(
                 .and_then(|secret| serde_json::to_value(secret).ok()),
             Kind::Pod | Kind::Claim | Kind::Volume | Kind::Slice | Kind::Database => None,
         };
-        match live {
-            None => plan.writes.push(Write::Create(object)),
-            Some(live) if !build::covers(&live, &object.body) => {
-                plan.writes.push(Write::Apply(object.at(&live)));
-            }
-            Some(_) => {}
+        let Some(live) = live else {
+            plan.writes.push(Write::Create(object));
+            continue;
+        };
+        let object = match object.kind {
+            Kind::Secret => build::without_leftovers(object, wanted),
+            _ => object,
+        };
+        if !build::covers(&live, &object.body) {
+            plan.writes.push(Write::Apply(object.at(&live)));
         }
     }
 }

@@ -1,13 +1,15 @@
 //! The acts of one reconcile, as data: what is recorded, written, told and asked.
 
-use backlot_api::database::{GroupStatus, HeldPlan};
+use backlot_api::database::{GroupStatus, HeldPlan, TlsStatus};
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
+use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::build::{self, Object, SecretOrder};
 pub use crate::reason::{Activity, ActivityKind, stuck, working};
 use crate::snapshot::{Question, Snapshot};
+use crate::tls;
 
 /// What one reconcile does. Carried out in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,6 +22,10 @@ pub struct Plan {
     pub activities: Vec<Activity>,
     /// What waits for a person, for status.
     pub held: Option<HeldPlan>,
+    /// How far members are with TLS, for status; absent when that was not looked at.
+    pub tls: Option<TlsStatus>,
+    /// When something is to be done although nothing happens.
+    pub due: Option<Timestamp>,
     /// Things that happened, told once.
     pub events: Vec<Event>,
     /// Writes to the Kubernetes API, in order.
@@ -31,6 +37,21 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Adds what was planned for TLS. What goes on with members is told first: it is often what that waits for.
+    pub(crate) fn append(&mut self, tls: Self) {
+        (self.tls, self.due) = (tls.tls, tls.due);
+        self.activities.extend(tls.activities);
+        self.events.extend(tls.events);
+        // Of two writes that are guarded by one version of the Secret the second would fail.
+        let is_of_secret = |write: &Write| match write {
+            Write::Patch { target, .. } => target.kind == build::Kind::Secret,
+            other => matches!(other, Write::ClusterSecret(_)),
+        };
+        if !self.writes.iter().any(is_of_secret) {
+            self.writes.extend(tls.writes);
+        }
+    }
+
     /// Records stay as they are, and nothing else is done.
     pub(crate) fn untouched(snapshot: &Snapshot) -> Self {
         let status = snapshot.database.status.as_ref();
@@ -49,6 +70,13 @@ pub enum Write {
     /// Make the cluster's Secret, or add to it: keys and passwords are generated where the write is
     /// done.
     ClusterSecret(SecretOrder),
+    /// Make keys for TLS, or replace some, in the cluster's Secret as it was seen.
+    Keyring {
+        /// The Secret.
+        target: Target,
+        /// What is to be done.
+        order: Box<tls::Order>,
+    },
     /// Give the cluster's Secret to a new cluster.
     Succession(Succession),
     /// Create an object that is not there.

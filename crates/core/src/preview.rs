@@ -328,10 +328,23 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
             text(wanted.storage_class.as_ref()),
         ),
         differ("durability", level(before), level(wanted)),
+        tls(before)
+            .zip(tls(wanted))
+            .and_then(|(from, to)| differ("TLS", from, to)),
         differ("growth", growth(before), growth(wanted)),
     ];
     others.into_iter().flatten().for_each(note);
     all
+}
+
+fn tls(wanted: &Wanted) -> Option<String> {
+    let tls = wanted.tls.as_ref()?;
+    let request = tls
+        .rotation
+        .request_id
+        .iter()
+        .flat_map(|it| [", authority ", it]);
+    Some(format!("{:?}{}", tls.mode, request.collect::<String>()))
 }
 
 fn growth(wanted: &Wanted) -> String {

@@ -81,6 +81,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
         "NameTaken",
         "SecretMissing",
         "SettingsNotApplied",
+        "TlsChanging",
         "UpdateRefused",
         "UpdateStopped",
         "ViewRefused",

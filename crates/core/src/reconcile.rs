@@ -12,7 +12,7 @@ use crate::reason::paused;
 use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
 use crate::wanted::Wanted;
-use crate::{adoption, aside, build, change, deletion, objects, stopping, view, volumes};
+use crate::{adoption, aside, build, change, deletion, objects, stopping, tls, view, volumes};
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
 pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
@@ -63,7 +63,9 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     objects::cluster_secret(snapshot, wanted, &next, &mut plan);
     objects::common(snapshot, wanted, &groups, &next, &mut plan);
     volumes::keep(snapshot, wanted, &next, &mut plan);
-    if snapshot.objects.secret.is_some() {
+    let mut encryption = Plan::default();
+    let has_keys = tls::advance(snapshot, wanted, &next, &mut encryption);
+    if snapshot.objects.secret.is_some() && has_keys {
         // Pods mount the Secret; they follow when it exists.
         for (group, next) in groups.iter().zip(&next) {
             objects::members(group, next, &mut plan);
@@ -79,7 +81,9 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
         .iter()
         .zip(&next)
         .map(|(group, next)| told(group, next));
-    plan.view = Some(view::view(snapshot, wanted, &told.collect::<Vec<_>>()));
+    plan.append(encryption);
+    let stage = plan.tls.as_ref().map(|it| it.stage).unwrap_or_default();
+    plan.view = has_keys.then(|| view::view(snapshot, wanted, &told.collect::<Vec<_>>(), stage));
     plan.groups = next;
     keep_finalizer(snapshot, wanted, &mut plan);
     plan

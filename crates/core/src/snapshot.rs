@@ -231,3 +231,8 @@ pub fn annotation<'a, K: kube::Resource>(object: &'a K, key: &str) -> Option<&'a
 pub fn belongs_to<K: kube::Resource>(object: &K, cluster_uid: &str) -> bool {
     label(object, labels::CLUSTER_UID) == Some(cluster_uid)
 }
+
+/// An entry of a Secret.
+pub(crate) fn entry<'a>(secret: &'a Secret, key: &str) -> Option<&'a [u8]> {
+    Some(&secret.data.as_ref()?.get(key)?.0)
+}

@@ -4,15 +4,73 @@ use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
+use backlot_standard::sealed::Sealed;
+use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
-use crate::snapshot::{Observed, Snapshot, belongs_to};
+use crate::accounts::Ledger;
+use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
+use crate::tls::Keyring;
 use crate::wanted::Wanted;
 use crate::{names, origin, protection};
 
 /// The view without its number (`generation` is 0). It changes only when something changes that
 /// members must know.
-pub fn view(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> ClusterView {
+pub fn view(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    groups: &[GroupStatus],
+    stage: Stage,
+) -> ClusterView {
+    let secret = snapshot.objects.secret.as_deref();
+    let keyring = Keyring::of(secret).filter(|_| wanted.tls.is_some());
+    let ledger = Ledger::of(secret);
+    let members = members(snapshot, wanted, groups);
+    ClusterView {
+        standard: backlot_standard::STANDARD.to_owned(),
+        generation: 0,
+        operator_epoch: snapshot.operator.epoch,
+        digest: String::new(),
+        cluster_uid: wanted.cluster_uid.clone(),
+        cluster_name: wanted.name.clone(),
+        engine_name: wanted.engine_name.clone(),
+        tls: keyring.as_ref().map(|it| it.view(stage)),
+        accounts: ledger.accounts(),
+        sealed: (wanted.manifest.tls.is_some() || wanted.manifest.accounts.is_some())
+            .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
+            .flatten(),
+        members,
+        groups: groups
+            .iter()
+            .map(|group| group_view(wanted, group))
+            .collect(),
+        components: components(wanted),
+        durability: wanted.durability,
+        restoring: wanted.manifest.restores_running()
+            && origin::unfinished(&snapshot.database).is_some(),
+        log_archive: archives(snapshot, wanted),
+    }
+}
+
+/// Keys and passwords for the members that have keys of their own by now.
+fn seal(
+    snapshot: &Snapshot,
+    members: &[Member],
+    keyring: Option<&Keyring>,
+    ledger: &Ledger,
+) -> Option<Sealed> {
+    let secret = snapshot.objects.secret.as_ref()?;
+    let mut files = ledger.files();
+    files.extend(keyring.map(|it| (tls::DIRECTORY.to_owned(), it.files())));
+    let present = members
+        .iter()
+        .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));
+    let readers =
+        present.filter_map(|it| Some((&*it.id, entry(secret, &format!("{}.key", it.id))?)));
+    Sealed::new(&files, entry(secret, "ca.key")?, readers)
+}
+
+fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<Member> {
     let members = groups.iter().flat_map(|group| {
         group.members.iter().map(|record| {
             let pod = snapshot
@@ -58,25 +116,7 @@ pub fn view(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Clu
             }
         })
     });
-    ClusterView {
-        standard: backlot_standard::STANDARD.to_owned(),
-        generation: 0,
-        operator_epoch: snapshot.operator.epoch,
-        digest: String::new(),
-        cluster_uid: wanted.cluster_uid.clone(),
-        cluster_name: wanted.name.clone(),
-        engine_name: wanted.engine_name.clone(),
-        members: members.collect(),
-        groups: groups
-            .iter()
-            .map(|group| group_view(wanted, group))
-            .collect(),
-        components: components(wanted),
-        durability: wanted.durability,
-        restoring: wanted.manifest.restores_running()
-            && origin::unfinished(&snapshot.database).is_some(),
-        log_archive: archives(snapshot, wanted),
-    }
+    members.collect()
 }
 
 fn archives(snapshot: &Snapshot, wanted: &Wanted) -> bool {

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::founding_record::FoundingRecord;
 use crate::reason::Activity;
+use crate::tls::WantedTls;
 
 /// What is wanted, checked.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,6 +41,8 @@ pub struct Wanted {
     pub components: Vec<WantedComponent>,
     /// Durability.
     pub durability: Option<DurabilityLevel>,
+    /// TLS, where the image has it.
+    pub tls: Option<WantedTls>,
     /// Placement.
     pub placement: Placement,
     /// StorageClass.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use backlot_standard::config::{Apply, Setting};
 use backlot_standard::manifest::Manifest;
+use backlot_standard::tls::TlsView;
 use backlot_standard::view::ClusterView;
 
 /// Settings by key.
@@ -25,6 +26,11 @@ pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
         .filter(|(key, _)| manifest.config.contains_key(*key))
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect()
+}
+
+/// What the view says of TLS, if the image has any: amid an update it speaks to older ones, too.
+pub fn tls<'a>(view: &'a ClusterView, manifest: &Manifest) -> Option<&'a TlsView> {
+    view.tls.as_ref().filter(|_| manifest.tls.is_some())
 }
 
 /// Keys whose wanted value the engine was not told although it takes them up while it runs.

@@ -8,6 +8,7 @@ use backlot_api::{Database, FIELD_MANAGER, labels};
 use backlot_core::build::{self, Kind, Object, SecretOrder};
 use backlot_core::plan::{Activity, Succession, Target, Write, stuck};
 use backlot_core::snapshot::{annotation, belongs_to};
+use backlot_core::tls::Keyring;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::item::Item;
 use base64::Engine as _;
@@ -18,6 +19,7 @@ use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
+use crate::certificates::Own;
 use crate::pki::{self, PkiError};
 
 /// Why a write was not done.
@@ -118,6 +120,12 @@ impl Writer {
         let key = Key::of(database);
         match write {
             Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
+            Write::Keyring { target, order } => {
+                let keyring = serde_json::to_vec(&order.carry_out(&Own(key.to_string()))?)?;
+                tracing::info!(database = %key, step = ?order.step, "keys for TLS");
+                let patch = json!({"data": {Keyring::ENTRY: BASE64.encode(keyring)}});
+                self.patch(&key, target, &patch).await
+            }
             Write::Succession(succession) => self.succeed(&key, succession).await,
             Write::Create(object) => self.create(&key, object).await,
             Write::Apply(object) => {

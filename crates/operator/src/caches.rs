@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backlot_api::{
-    Backup, BackupStore, Database, DatabaseClass, DatabaseImage, Operation, VolumeSnapshot, labels,
+    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, Operation,
+    VolumeSnapshot, labels,
 };
 use backlot_core::snapshot::{belongs_to, label};
-use backlot_core::{class, names, origin, pods};
+use backlot_core::{accounts, class, names, origin, pods};
 use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_same_but_version};
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
@@ -47,6 +48,8 @@ pub struct Caches {
     pub images: Arc<Cache<DatabaseImage>>,
     /// One-shot acts. Databases do not wait for them.
     pub operations: Arc<Cache<Operation>>,
+    /// Accounts, by Database, which does not wait for them either.
+    pub accounts: Arc<Cache<Account>>,
     /// Backups, by Database. Databases do not wait for them either, nor for what follows.
     pub backups: Arc<Cache<Backup>>,
     /// VolumeSnapshots that Backlot made; they are watched once `snapshots_needed` was told.
@@ -87,6 +90,7 @@ impl Default for Caches {
             policies: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
             images: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             operations: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
             backups: Cache::new(Rules::whole(ours).slimmed(label_backup)),
             volume_snapshots: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
             snapshots_needed: Arc::default(),
@@ -117,6 +121,12 @@ impl Caches {
     /// Whether all is known of the objects in a namespace; nothing is decided about one before.
     pub fn know(&self, namespace: &str) -> bool {
         self.has_listed("") || self.has_listed(namespace)
+    }
+
+    /// Whether all is known of the Accounts in a namespace, too.
+    pub fn know_accounts(&self, namespace: &str) -> bool {
+        let lists = ["", namespace].map(|scope| self.accounts.first_list(scope));
+        self.know(namespace) && lists.contains(&FirstList::Arrived)
     }
 
     /// Whether all is known of the backups in a namespace, too; `own` is the operator's.
@@ -221,6 +231,15 @@ fn label_backup(backup: &mut Backup) {
         .insert(labels::DATABASE.to_owned(), database);
 }
 
+/// So is an Account.
+fn label_account(account: &mut Account) {
+    keep_own_annotations(account);
+    let database = account.spec.database.clone();
+    account
+        .labels_mut()
+        .insert(labels::DATABASE.to_owned(), database);
+}
+
 /// Whether a change of a Database is only in the texts that the operator writes into its status. Whether
 /// clients are let in hangs on the condition `Restored`.
 pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool {
@@ -312,7 +331,9 @@ fn slim_secret(secret: &mut Secret) {
     let is_read = database.is_some_and(|database| {
         name == names::cluster_secret(&database) || name == names::binding_secret(&database)
     });
-    if !is_read {
+    if name.ends_with(names::ACCOUNT_ENDING) {
+        accounts::veil(secret);
+    } else if !is_read {
         secret.data = None;
     }
 }

@@ -7,10 +7,12 @@
 //! movers and writes what is about backups. Invariant: a
 //! destructive write follows a fresh read of the Database and of its target.
 
+pub mod accounts;
 pub mod acts;
 pub mod agents;
 pub mod apply;
 pub mod caches;
+pub mod certificates;
 pub mod class;
 pub mod connection;
 pub mod context;
@@ -28,10 +30,12 @@ mod events;
 mod memory;
 mod operations;
 mod questions;
+mod queues;
 mod quota;
 mod record;
 mod run;
 mod views;
 mod watch;
 
-pub use run::{Queues, keep, run, run_with};
+pub use queues::Queues;
+pub use run::{keep, run, run_with};

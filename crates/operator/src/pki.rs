@@ -132,7 +132,8 @@ fn text(entries: &BTreeMap<String, Vec<u8>>, key: &'static str) -> Result<String
         .ok_or(PkiError::Entry(key))
 }
 
-fn password(generate: Generate) -> String {
+/// A new credential.
+pub(crate) fn password(generate: Generate) -> String {
     let mut rng = rand::rng();
     match generate.format {
         SecretFormat::Alphanumeric => (0..generate.length)

@@ -14,6 +14,7 @@ use backlot_core::snapshot::Snapshot;
 use backlot_core::{status, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use jiff::Timestamp;
 use kube::ResourceExt;
 use tokio::time::Instant;
 
@@ -109,7 +110,15 @@ pub async fn reconcile<A: Agents>(
     let again = tell_members(operator, key, &snapshot, &recorded).await?;
     written?;
     let rest = if is_settled { settled(key) } else { UNSETTLED };
+    let rest = recorded.plan().due.map_or(rest, |due| rest.min(until(due)));
     Ok(again.or(Some(rest)))
+}
+
+/// The time until a moment; an hour at most, since the clock may be set meanwhile.
+pub(crate) fn until(moment: Timestamp) -> Duration {
+    let left = moment.duration_since(Timestamp::now()).try_into();
+    left.unwrap_or(Duration::ZERO)
+        .clamp(Duration::from_millis(100), Duration::from_hours(1))
 }
 
 /// Leaves the status as it is `stored` when people were told something just now and only they would

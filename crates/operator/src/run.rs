@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_api::{Database, DatabaseClass, DatabaseImage, labels};
+use backlot_api::{DatabaseClass, DatabaseImage, labels};
 use backlot_core::names;
 use backlot_core::snapshot::OperatorFacts;
 use backlot_kubeio::cache::{self, Key};
@@ -12,8 +12,7 @@ use backlot_kubeio::controller::{Controller, touch_when_leading, work};
 use backlot_kubeio::deadline;
 use backlot_kubeio::item::Item;
 use backlot_kubeio::leadership::Leadership;
-use backlot_kubeio::queue::{Queue, Rank};
-use backlot_standard::request::MemberState;
+use backlot_kubeio::queue::Queue;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::Client;
 use kube::api::Api;
@@ -22,6 +21,7 @@ use kube::runtime::watcher::Config;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::accounts::Accounts;
 use crate::acts::Acts;
 use crate::agents::NetworkAgents;
 use crate::caches::Caches;
@@ -29,6 +29,7 @@ use crate::class::{Classes, Inspector};
 use crate::context::{LostImages, Operator};
 use crate::metrics::Metrics;
 use crate::protection::{Protection, Stores, restored};
+use crate::queues::Queues;
 use crate::reconcile::Databases;
 use crate::routes::Routes;
 use crate::server;
@@ -37,68 +38,6 @@ use crate::watch::{touching, watch_kind};
 
 /// Name of the Lease of the operator's replicas.
 const LEASE: &str = "backlot-operator";
-
-/// The queues that news go to.
-#[derive(Clone)]
-pub struct Queues {
-    databases: Arc<Queue>,
-    classes: Arc<Queue>,
-    routes: Arc<Queue>,
-    operations: Arc<Queue>,
-    protection: Arc<Queue>,
-    stores: Arc<Queue>,
-}
-
-impl Queues {
-    /// Queues of what is in `caches`.
-    pub fn new(caches: &Caches) -> Self {
-        let databases = Arc::clone(&caches.databases);
-        let rank = move |key: &Key| rank(databases.get(key).as_deref());
-        Self {
-            databases: Arc::new(Queue::new(rank)),
-            classes: Arc::new(Queue::new(|_| Rank::Urgent)),
-            routes: Arc::new(Queue::new(|_| Rank::Urgent)),
-            operations: Arc::new(Queue::new(|_| Rank::Urgent)),
-            protection: Arc::new(Queue::new(|_| Rank::Urgent)),
-            stores: Arc::new(Queue::new(|_| Rank::Urgent)),
-        }
-    }
-
-    fn touch(&self, key: &Key) {
-        self.databases.touch(key);
-        self.routes.touch(key);
-    }
-
-    /// A member reports something: it may do so as often as it likes.
-    fn hear(&self, key: &Key) {
-        self.databases.touch_paced(key);
-        self.routes.touch_paced(key);
-    }
-}
-
-/// Edits go first: somebody waits. Then databases that serve, and those that were begun, so that of
-/// many that are made at the same time the first are soon finished.
-fn rank(database: Option<&Database>) -> Rank {
-    let Some(database) = database else {
-        return Rank::Usual;
-    };
-    let status = database.status.as_ref();
-    let judged = status.and_then(|status| status.observed_generation);
-    let groups = status.map_or(&[][..], |status| &status.groups);
-    let is_founded = groups.iter().any(|group| group.founded);
-    let mut members = groups.iter().flat_map(|group| &group.members);
-    let serves = is_founded && members.all(|member| member.state == MemberState::Joined);
-    let is_edited = judged.is_some() && judged != database.metadata.generation;
-    if is_edited {
-        Rank::Urgent
-    } else if serves {
-        Rank::Serving
-    } else if groups.is_empty() {
-        Rank::Patient
-    } else {
-        Rank::Usual
-    }
-}
 
 /// Runs the operator until it is told to stop, against the cluster that it runs in or that the
 /// kubeconfig names.
@@ -215,18 +154,27 @@ fn start_controllers(
     start(classes, 1, &queues.classes, leadership, metrics);
     let acts = Acts::new(Arc::clone(operator));
     start(acts, 4, &queues.operations, leadership, metrics);
-    let cache = Arc::clone(&operator.caches.databases);
-    let all = move || cache.keys();
-    let queue = Arc::clone(&queues.databases);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
-    let cache = Arc::clone(&operator.caches.classes);
-    let all = move || cache.keys();
-    let queue = Arc::clone(&queues.classes);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
-    let cache = Arc::clone(&operator.caches.operations);
-    let all = move || cache.keys();
-    let queue = Arc::clone(&queues.operations);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
+    start(
+        Accounts(Arc::clone(operator)),
+        2,
+        &queues.accounts,
+        leadership,
+        metrics,
+    );
+    let look_at = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
+        let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
+        tokio::spawn(touch_when_leading(
+            queue,
+            leadership.subscribe(),
+            move || all(&caches),
+        ));
+    };
+    look_at(&queues.databases, |it| it.databases.keys());
+    look_at(&queues.classes, |it| it.classes.keys());
+    look_at(&queues.operations, |it| it.operations.keys());
+    look_at(&queues.accounts, |it| {
+        [it.accounts.keys(), it.databases.keys()].concat()
+    });
 }
 
 fn start_protection(
@@ -390,7 +338,12 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     let all = || touching(&[&queues.databases, &queues.routes]);
     // No route depends on the others.
     let one = || touching(&[&queues.databases]);
-    let edited = touching(&[&queues.databases, &queues.routes, &queues.protection]);
+    let edited = touching(&[
+        &queues.databases,
+        &queues.routes,
+        &queues.protection,
+        &queues.accounts,
+    ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
     let (news, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let asked = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
@@ -401,7 +354,15 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     watch_kind(client, scope, ours.clone(), &caches.pods, all());
     watch_kind(client, scope, ours.clone(), &caches.slices, all());
     watch_kind(client, scope, ours.clone(), &caches.claims, one());
-    watch_kind(client, scope, ours.clone(), &caches.secrets, one());
+    watch_kind(
+        client,
+        scope,
+        Config::default(),
+        &caches.accounts,
+        touching(&[&queues.accounts]),
+    );
+    let both = touching(&[&queues.databases, &queues.accounts]);
+    watch_kind(client, scope, ours.clone(), &caches.secrets, both);
     watch_kind(client, scope, ours.clone(), &caches.services, one());
     watch_kind(client, scope, ours.clone(), &caches.budgets, one());
     watch_kind(client, scope, ours, &caches.policies, one());
@@ -448,39 +409,5 @@ async fn keep_gauges(
             .members_watched
             .set(i64::try_from(watched).unwrap_or(i64::MAX));
         tokio::time::sleep(Duration::from_secs(5)).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn database(generation: i64, status: &serde_json::Value) -> Database {
-        let spec = json!({"class": "acme"});
-        let metadata = json!({"name": "orders", "generation": generation});
-        serde_json::from_value(json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Database",
-            "metadata": metadata, "spec": spec, "status": status,
-        }))
-        .unwrap()
-    }
-
-    #[test]
-    fn who_serves_or_was_edited_goes_before_who_is_made() {
-        let group = |founded, state| {
-            let member = json!({"name": "orders-0", "ordinal": 0, "state": state});
-            json!([{"component": "data", "shard": 0, "founded": founded, "epoch": 0, "members": [member]}])
-        };
-        assert_eq!(rank(Some(&database(1, &json!({})))), Rank::Patient);
-        let begun = json!({"observedGeneration": 1, "groups": group(false, "new")});
-        assert_eq!(rank(Some(&database(1, &begun))), Rank::Usual);
-        let founded = json!({"observedGeneration": 1, "groups": group(true, "joining")});
-        assert_eq!(rank(Some(&database(1, &founded))), Rank::Usual);
-        assert_eq!(rank(Some(&database(2, &founded))), Rank::Urgent);
-        let serving = json!({"observedGeneration": 1, "groups": group(true, "joined")});
-        assert_eq!(rank(Some(&database(1, &serving))), Rank::Serving);
-        assert_eq!(rank(Some(&database(2, &serving))), Rank::Urgent);
     }
 }

@@ -44,6 +44,7 @@ impl Manifest {
         self.check_ports(&mut errors);
         self.check_volumes(&mut errors);
         self.check_binding(&mut errors);
+        self.check_doors(&mut errors);
         self.check_backup(&mut errors);
         self.check_changes(&mut errors);
         for (index, secret) in self.secrets.iter().enumerate() {
@@ -385,6 +386,36 @@ impl Manifest {
         }
     }
 
+    fn check_doors(&self, errors: &mut Errors) {
+        if self.tls.is_none() && self.accounts.is_none() {
+            return;
+        }
+        if !self.is_written_for("0.6") {
+            errors.add("standard", "must be 0.6 or later for `tls` and `accounts`");
+        }
+        if self
+            .secrets
+            .iter()
+            .any(|it| it.name == crate::tls::DIRECTORY)
+        {
+            errors.add(
+                "secrets",
+                "`tls` is where certificates lie; choose another name",
+            );
+        }
+        let purpose = |name| self.port(name).map(|port| port.purpose);
+        if self
+            .tls
+            .as_ref()
+            .is_some_and(|it| purpose(&it.port) != Some(PortPurpose::Client))
+        {
+            errors.add("tls.port", "names no port with `purpose: client`");
+        }
+        for (index, grant) in self.accounts.iter().flat_map(|it| &it.grants).enumerate() {
+            errors.name(&format!("accounts.grants[{index}].kind"), &grant.kind);
+        }
+    }
+
     fn check_placeholders(&self, errors: &mut Errors) {
         let binding = &self.binding;
         let extra = binding.extra.iter();
@@ -392,7 +423,12 @@ impl Manifest {
         let member = binding.member.iter();
         let member = member.map(|text| ("binding.member".to_owned(), text, MEMBER_PLACEHOLDERS));
         let uri = ("binding.uri".to_owned(), &binding.uri, PLACEHOLDERS);
-        for (field, text, known) in [uri].into_iter().chain(member).chain(extra) {
+        let tls = self
+            .tls
+            .iter()
+            .flat_map(|tls| tls.extra.values().chain([&tls.uri]));
+        let tls = tls.map(|text| ("tls".to_owned(), text, PLACEHOLDERS));
+        for (field, text, known) in [uri].into_iter().chain(member).chain(extra).chain(tls) {
             for word in unknown_placeholders(text, known) {
                 let known = known.join("}, {");
                 errors.add(

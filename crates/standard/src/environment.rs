@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::request::{Member, Request};
 
 /// The scalars of `request`, by variable. The caller adds `DB_REQUEST`, `DB_RESULT`, `DB_SCRATCH`,
-/// `DB_SECRETS`, `DB_MEMBERS`, `DB_CONFIG` and `DB_SETTINGS`, which are paths.
+/// `DB_SECRETS`, `DB_MEMBERS`, `DB_ACCOUNTS`, `DB_CONFIG` and `DB_SETTINGS`, which are paths.
 pub fn scalars(request: &Request) -> Vec<(String, String)> {
     let member = |id: Option<&str>| {
         request
@@ -38,6 +38,7 @@ pub fn scalars(request: &Request) -> Vec<(String, String)> {
             "DURABILITY",
             request.durability.as_ref().map(name).unwrap_or_default(),
         ),
+        ("TLS", name(&request.tls)),
         ("INTENT_ROLE", name(&request.intent.role)),
         ("MEMORY_BYTES", request.resources.memory_bytes.to_string()),
         ("CPU_MILLIS", request.resources.cpu_millis.to_string()),
@@ -124,6 +125,21 @@ pub fn members(request: &Request) -> String {
             let _ = writeln!(lines, "{}", fields.join("\t"));
             lines
         })
+}
+
+/// Content of the file `$DB_ACCOUNTS`: one account a line, separated by spaces: username, `keep` or `drop`, and each
+/// grant as `access:kind:name`.
+pub fn accounts(request: &Request) -> String {
+    let mut lines = String::new();
+    for account in &request.accounts {
+        let fate = if account.drop { "drop" } else { "keep" };
+        let _ = write!(lines, "{} {fate}", account.username);
+        for grant in &account.grants {
+            let _ = write!(lines, " {:?}:{}:{}", grant.access, grant.kind, grant.name);
+        }
+        lines.push('\n');
+    }
+    lines
 }
 
 /// Content of the file `$DB_CONFIG`: `key=value`, one setting a line. A setting that cannot be

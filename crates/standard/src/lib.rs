@@ -5,6 +5,7 @@
 //! no IO, no clock, no database engine's name. The normative text is `standard/SPEC.md`; section
 //! numbers in the docstrings refer to it.
 
+pub mod accounts;
 pub mod backup;
 pub mod binding;
 pub mod changes;
@@ -15,7 +16,9 @@ pub mod manifest;
 pub mod operation;
 pub mod request;
 pub mod result;
+pub mod sealed;
 pub mod status;
+pub mod tls;
 pub mod verb;
 pub mod view;
 
@@ -26,7 +29,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.5";
+pub const STANDARD: &str = "0.6";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

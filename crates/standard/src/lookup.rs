@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::binding::Binding;
 use crate::config::{Apply, TypedSetting};
 use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
@@ -100,10 +101,23 @@ impl Manifest {
             .unwrap_or_default()
     }
 
-    /// The port that applications use.
+    /// How applications connect, with TLS or without.
+    pub fn binding_with(&self, is_encrypted: bool) -> Binding {
+        let mut binding = self.binding.clone();
+        if let Some(tls) = self.tls.clone().filter(|_| is_encrypted) {
+            (binding.port, binding.uri) = (tls.port, tls.uri);
+            binding.extra.extend(tls.extra);
+        }
+        binding
+    }
+
+    /// The port that applications use without TLS.
     pub fn client_port(&self) -> Option<&Port> {
-        self.ports
-            .iter()
-            .find(|port| port.name == self.binding.port)
+        self.port(&self.binding.port)
+    }
+
+    /// The port with this name.
+    pub fn port(&self, name: &str) -> Option<&Port> {
+        self.ports.iter().find(|port| port.name == name)
     }
 }

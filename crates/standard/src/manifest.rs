@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::accounts::Accounts;
 use crate::backup::Backup;
 use crate::binding::{Binding, SecretSpec};
 use crate::changes::{Resource, Task, Upgrade};
 use crate::config::Setting;
+use crate::tls::Tls;
 use crate::verb::{Verb, VerbOverride};
 
 /// The manifest of a database image.
@@ -52,6 +54,12 @@ pub struct Manifest {
     pub secrets: Vec<SecretSpec>,
     /// How applications connect.
     pub binding: Binding,
+    /// How they connect with TLS; absent where the image has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Tls>,
+    /// What accounts can be; absent where the image has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accounts: Option<Accounts>,
     /// Limits of a start.
     #[serde(default)]
     pub startup: Startup,

@@ -6,8 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::accounts::Account;
 use crate::config::TypedSetting;
 use crate::manifest::DurabilityLevel;
+use crate::tls::Stage;
 use crate::verb::Verb;
 
 /// A verb's request.
@@ -58,6 +60,12 @@ pub struct Request {
     /// The durability level that the user chose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
+    /// How far the engine is to be with TLS.
+    #[serde(default)]
+    pub tls: Stage,
+    /// Every account.
+    #[serde(default)]
+    pub accounts: Vec<Account>,
     /// Why the verb is called.
     pub reason: Reason,
     /// The verb's own parameters.

@@ -365,4 +365,7 @@ pub struct ReconfigureOutput {
     pub values: BTreeMap<String, String>,
     /// Keys whose wanted value waits for a restart.
     pub pending_restart: Vec<String>,
+    /// With TLS: SHA-256 of the certificate that the port for applications serves now, in lower case hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
 }

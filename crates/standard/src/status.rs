@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::accounts::AppliedAccounts;
 use crate::backup::LogStatus;
 use crate::manifest::DurabilityLevel;
 use crate::operation::OperationReport;
 use crate::result::{DataState, HealthOutput, RoleOutput};
+use crate::tls::AppliedTls;
 
 /// A member as its agent sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -189,6 +191,12 @@ pub struct ConfigStatus {
     /// Memory that the engine was told of after its container got more; absent while it has what it began with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
+    /// TLS as `reconfigure` has read it back from the running engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<AppliedTls>,
+    /// What `account` has done in it last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accounts: Option<AppliedAccounts>,
     /// Why the last `render` or `reconfigure` failed, or why the wanted settings are not in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -47,7 +47,7 @@ verbs! {
     Salvage = "salvage": "elections: agent. Set diverged data aside.",
     Reconfigure = "reconfigure": "Apply live settings; answer values read back and keys that wait \
                                   for a restart.",
-    Account = "account": "Ensure, rotate or drop an account.",
+    Account = "account": "Bring all accounts to what is wanted.",
     RotateSecret = "rotate-secret": "Add, use or drop a version of a secret.",
     Recover = "recover": "After a lost quorum, only on a person's order.",
     Maintain = "maintain": "A declared maintenance task.",
@@ -176,7 +176,7 @@ impl Verb {
             Verb::Promote | Verb::Demote => rule(Election, Running, Self_, 30, false),
             Verb::Follow => rule(Election, Any, Self_, 30, true),
             Verb::Salvage => rule(Data, Stopped, Self_, 600, true),
-            Verb::Account => rule(Lifecycle, Running, Leader, 30, false),
+            Verb::Account => rule(Lifecycle, Running, RunsOn::Every, 60, false),
             Verb::RotateSecret => rule(Lifecycle, Running, RunsOn::Every, 30, false),
             Verb::Recover => rule(Lifecycle, Stopped, Self_, 120, false),
             Verb::Maintain => rule(Data, Running, Self_, 600, true),

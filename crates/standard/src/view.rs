@@ -8,8 +8,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::accounts::Account;
 use crate::manifest::DurabilityLevel;
 use crate::request::{Member, Plan, Resources};
+use crate::sealed::Sealed;
+use crate::tls::TlsView;
 
 /// Everything that the members of a cluster must know about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,15 @@ pub struct ClusterView {
     /// Whether members that run take a backup: the cluster is new, and no client has been let in.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restoring: bool,
+    /// TLS of the engine; absent where the cluster has never had any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsView>,
+    /// Accounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accounts: Vec<Account>,
+    /// Keys and passwords of both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed: Option<Sealed>,
 }
 
 /// A group (shard) of a component.

@@ -42,6 +42,9 @@ impl Bench {
             cluster_name: "x".to_owned(),
             log_archive: false,
             restoring: false,
+            tls: None,
+            accounts: vec![],
+            sealed: None,
             engine_name: "x-1".to_owned(),
             groups: vec![GroupView {
                 component: "data".to_owned(),

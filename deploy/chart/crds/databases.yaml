@@ -509,6 +509,46 @@ spec:
                 x-kubernetes-validations:
                 - message: spec.storage.accessMode is immutable
                   rule: self.accessMode == oldSelf.accessMode
+              tls:
+                description: TLS of clients and members.
+                properties:
+                  duration:
+                    description: How long a certificate holds; 90d when absent. It is renewed after two thirds of that.
+                    maxLength: 32
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  mode:
+                    description: What clients must do.
+                    enum:
+                    - Required
+                    - Optional
+                    - Disabled
+                    nullable: true
+                    type: string
+                  rotation:
+                    description: When the authority is replaced, with all keys; every 5 years when absent.
+                    properties:
+                      every:
+                        description: After this time, e.g. "30d".
+                        maxLength: 32
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      overlap:
+                        description: Time that clients have to read their binding again, while the old one still works; 24h when absent.
+                        maxLength: 32
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      requestId:
+                        description: At once, whenever this has a new value.
+                        maxLength: 63
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                type: object
               version:
                 description: Version of the class; its default when absent. Another one is an upgrade.
                 maxLength: 63
@@ -783,7 +823,7 @@ spec:
                 type: string
               conditions:
                 default: []
-                description: Ready, Available, Progressing, Degraded, UpToDate; with backups Protected; after a restore Restored.
+                description: Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1237,6 +1277,38 @@ spec:
                 description: One line for people.
                 nullable: true
                 type: string
+              tls:
+                description: How far members are with TLS, where the type has it.
+                nullable: true
+                properties:
+                  applied:
+                    description: Whether all have confirmed that.
+                    type: boolean
+                  mode:
+                    description: The mode that is wanted; it stays when the spec names none.
+                    enum:
+                    - Required
+                    - Optional
+                    - Disabled
+                    type: string
+                  notAfter:
+                    description: When the certificate ends that members were seen to serve.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  stage:
+                    description: What members are told on the way there.
+                    enum:
+                    - Disabled
+                    - Allowed
+                    - Preferred
+                    - Required
+                    type: string
+                required:
+                - applied
+                - mode
+                - stage
+                type: object
               version:
                 description: Engine version that members run.
                 nullable: true

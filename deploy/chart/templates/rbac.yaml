@@ -2,7 +2,7 @@
 Backlot's label only; what it writes is narrowed further by admission.yaml. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
-  resources: [databases, operations]
+  resources: [accounts, databases, operations]
   verbs: [list, watch]
 - apiGroups: [backlot.dev]
   resources: [backups]
@@ -65,7 +65,10 @@ rules:
   resources: [databases]
   verbs: [get, patch]
 - apiGroups: [backlot.dev]
-  resources: [backups/status, backupstores/status, databases/status, operations/status]
+  resources: [accounts]
+  verbs: [patch]
+- apiGroups: [backlot.dev]
+  resources: [accounts/status, backups/status, backupstores/status, databases/status, operations/status]
   verbs: [update]
 - apiGroups: [backlot.dev]
   resources: [databases/finalizers]

@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.5"
+standard: "0.6"
 engine: postgresql
 version: "15"
 components:
@@ -31,6 +31,26 @@ binding:
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true"
     read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
       ?target_session_attrs=prefer-standby&connect_timeout=2"
+tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property sslrootcert.
+  port: postgresql
+  uri: "postgresql://{username}:{password}@{host}:{port},{hosts}/{database}\
+    ?target_session_attrs=read-write&connect_timeout=2&sslmode=verify-full"
+  extra:
+    dsn: "host={host},{hostnames} port={port},{ports} dbname={database} user={username} \
+      password={password} target_session_attrs=read-write connect_timeout=2 keepalives_idle=5 \
+      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=3000 sslmode=verify-full"
+    jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
+      ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true&sslmode=verify-full"
+    read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
+      ?target_session_attrs=prefer-standby&connect_timeout=2&sslmode=verify-full"
+    sslmode: verify-full
+    sslrootcert: ca.crt
+accounts:
+  overlap: twinUser
+  reserved: [app, postgres, replication, public, none]
+  grants:
+    - {kind: database, access: [Read, Write, Own],
+       description: "All its tables, also those that its owner makes later; Own makes a new one"}
 startup: {maxSeconds: 3600} # replay of WAL after a crash
 stop:
   sequence: # fast shutdown; then as if the power failed. SIGTERM would wait for clients.

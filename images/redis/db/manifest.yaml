@@ -1,12 +1,15 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.5"
+standard: "0.6"
 engine: redis
 version: 7.0.15
 components:
   - {name: data, leader: one, members: {min: 1, default: 3, max: 7}, minimumMemoryBytes: 67108864}
 elections: agent
 durability: [{level: Async, confirms: received}]
-ports: [{name: client, port: 6379, purpose: client}, {name: metrics, port: 9121, purpose: metrics}]
+ports:
+  - {name: client, port: 6379, purpose: client}
+  - {name: tls, port: 6380, purpose: client}
+  - {name: metrics, port: 9121, purpose: metrics}
 metrics: {port: metrics}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: metrics}, {name: replication}]
@@ -18,6 +21,13 @@ binding:
   uri: redis://{username}:{password}@{host}:{port}/0
   extra: {hosts: "{hosts}"}
   shell: [/db/lib/shell]
+tls: {port: tls, uri: "rediss://{username}:{password}@{host}:{port}/0"}
+accounts:
+  overlap: native
+  reserved: [admin, app, default, metrics, replication]
+  grants:
+    - {kind: keys, access: [Read, Write], patterns: true, description: "Keys such as cart:*"}
+    - {kind: channels, access: [Write], patterns: true, description: To publish and to subscribe}
 startup: {maxSeconds: 3600} # a minute or more for each 10 GB
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core

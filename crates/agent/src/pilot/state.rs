@@ -11,11 +11,13 @@ use backlot_member::election;
 use backlot_member::last_good::LastGood;
 use backlot_member::lifecycle::Order;
 use backlot_member::volume::Volume;
+use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::backup::LogStatus;
 use backlot_standard::manifest::{DurabilityLevel, Manifest};
 use backlot_standard::request::{Member, VolumeHistory};
 use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, RoleOutput};
 use backlot_standard::status::{Blocked, ElectionStatus, EngineExit, EnginePhase};
+use backlot_standard::tls::AppliedTls;
 use backlot_standard::verb::Verb;
 use backlot_standard::view::GroupView;
 use serde::{Deserialize, Serialize};
@@ -214,6 +216,10 @@ pub struct Session {
     pub reconfiguring: bool,
     /// Raised memory that `reconfigure` has applied; 0 = none.
     pub raised_memory: u64,
+    /// TLS that `reconfigure` has read back.
+    pub tls: Option<AppliedTls>,
+    /// What `account` has done last.
+    pub accounts: Option<AppliedAccounts>,
     /// Durability in force.
     pub durability: Option<DurabilityLevel>,
     /// Generation of the view whose settings are in force.

@@ -136,6 +136,8 @@ impl Pilot {
                 state.session.durability.filter(|_| running)
             },
             memory_bytes: Some(state.session.raised_memory).filter(|bytes| running && *bytes > 0),
+            tls: state.session.tls.clone().filter(|_| running),
+            accounts: state.session.accounts.clone().filter(|_| running),
             error: state.config_error.clone().or_else(|| {
                 refused.as_ref().map(|refused| {
                     let keys = refused.keys.join(", ");

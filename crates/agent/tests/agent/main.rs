@@ -5,6 +5,7 @@
 mod by_hand;
 mod client;
 mod container;
+mod doors;
 mod elections;
 mod faults;
 mod life;

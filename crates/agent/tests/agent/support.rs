@@ -443,6 +443,9 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         cluster_name: "orders".to_owned(),
         log_archive: false,
         restoring: false,
+        tls: None,
+        accounts: vec![],
+        sealed: None,
         engine_name: "orders-1".to_owned(),
         groups: vec![GroupView {
             component: "data".to_owned(),

@@ -42,8 +42,11 @@ pub fn ports(kit: &mut Kit) -> Result<()> {
         .world
         .machine(|machine| machine.address_of(&member))
         .unwrap_or_default();
-    for port in &kit.claims.manifest.ports {
-        if port.protocol != Protocol::Tcp || port.purpose == PortPurpose::Peer {
+    let manifest = &kit.claims.manifest;
+    for port in &manifest.ports {
+        let is_clear =
+            port.name == manifest.binding.port && port.name != manifest.binding_with(true).port;
+        if port.protocol != Protocol::Tcp || port.purpose == PortPurpose::Peer || is_clear {
             continue;
         }
         let socket = SocketAddr::new(address.parse()?, port.port);

@@ -13,6 +13,7 @@ mod majority;
 mod member;
 mod parts;
 mod settings;
+mod tls;
 
 use anyhow::Result;
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Leadership};
@@ -79,6 +80,13 @@ pub const ALL: &[Check] = &[
         stage: Stage::One,
         not_claimed: no_password,
         run: member::wrong_password,
+    },
+    Check {
+        level: 1,
+        name: "clear-text-is-refused",
+        stage: Stage::One,
+        not_claimed: tls::none,
+        run: tls::clear_text,
     },
     Check {
         level: 1,
@@ -261,6 +269,13 @@ pub const ALL: &[Check] = &[
         stage: Stage::Three,
         not_claimed: member::no_restart,
         run: cluster::roll,
+    },
+    Check {
+        level: 2,
+        name: "tls-changes-while-it-serves",
+        stage: Stage::Three,
+        not_claimed: tls::none_of_three,
+        run: tls::changes,
     },
     Check {
         level: 2,

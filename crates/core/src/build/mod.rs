@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::wanted::Wanted;
 
 pub use binding::binding;
-pub(crate) use binding::binding_entries;
+pub(crate) use binding::{Login, binding_entries, binding_of, bound_members, without_leftovers};
 pub use network_policy::network_policy;
 pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
 pub(crate) use pod::{container_security, pod_security, resources};

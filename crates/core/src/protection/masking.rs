@@ -85,7 +85,14 @@ pub(super) fn advance(
                 &operator.cluster_domain,
             );
             let secret = subject.snapshot.objects.secret.as_ref()?;
-            build::binding_entries(wanted, &host, &members, secret, &operator.cluster_domain)
+            let login = build::Login::of_type(wanted, secret)?;
+            build::binding_entries(
+                wanted,
+                (&host, login),
+                &members,
+                secret,
+                &operator.cluster_domain,
+            )
         });
     if let Some(binding) = binding {
         mover::want(

@@ -21,7 +21,7 @@ use crate::snapshot::Snapshot;
 use crate::stopping::{STOPPED, STOPPING};
 use crate::validate::{Refusal, Validation};
 use crate::wanted::Wanted;
-use crate::{aside, names, origin, routes};
+use crate::{aside, names, origin, routes, tls};
 use members::Members;
 use verdict::{Course, Verdict, verdict};
 
@@ -59,6 +59,10 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     }
     let followed = validation.followed.as_ref();
     verdicts.extend(followed.and_then(|wanted| version::up_to_date(snapshot, wanted, plan)));
+    verdicts.extend(followed.map(|wanted| {
+        let (is_true, reason, message) = tls::verdict(snapshot, wanted, status.tls.as_ref());
+        verdict("Encrypted", is_true, reason, message)
+    }));
     status.plan.clone_from(&plan.held);
     status.last_approved = validation.approved.clone().or(status.last_approved);
     note_leader(&mut status, now);
@@ -204,6 +208,11 @@ fn planned(
             name: names::binding_secret(&wanted.name),
         }),
         groups: dated(&plan.groups, snapshot.now),
+        tls: plan
+            .tls
+            .clone()
+            .or(previous.tls.clone())
+            .filter(|_| wanted.tls.is_some()),
         ..previous
     }
 }

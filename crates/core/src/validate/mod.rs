@@ -12,6 +12,7 @@ mod placement;
 mod restore;
 mod settings;
 mod sizes;
+mod tls;
 mod version;
 
 use backlot_api::DatabaseSpec;
@@ -41,6 +42,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     founder::stays,
     restore::is_possible,
     members::durability_is_offered,
+    tls::is_offered,
     placement::is_allowed,
     placement::is_made_of_labels,
     placement::takes_no_privileges,
@@ -171,6 +173,7 @@ impl Draft<'_> {
         let database = &self.snapshot.database;
         let name = database.name_any();
         let durability = members::durability(&self);
+        let tls = tls::wanted(&self);
         let mut components: Vec<_> = self
             .parts
             .iter()
@@ -209,6 +212,7 @@ impl Draft<'_> {
             verbs,
             components,
             durability,
+            tls,
             placement: self.spec.placement.clone(),
             storage_class: self.spec.storage.class_name.clone(),
             growth: sizes::growth(self.spec),

@@ -47,6 +47,7 @@ fn compact(value: &impl Serialize) -> String {
 fn describe(write: &Write) -> String {
     match write {
         Write::Resize { target, resources } => format!("resize {} to {resources}", target.name),
+        Write::Keyring { order, .. } => format!("{:?} keys", order.step),
         Write::Succession(it) => format!("copy Secret {} to {}", it.name, it.copy),
         Write::ClusterSecret(order) => {
             let verb = if order.is_new { "create" } else { "fill" };
@@ -143,6 +144,7 @@ fn tell(plan: &Plan, with_objects: bool) -> Told {
             object.body.clone(),
         )),
         Write::ClusterSecret(_)
+        | Write::Keyring { .. }
         | Write::Succession(_)
         | Write::Apply(_)
         | Write::Patch { .. }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod accounts;
 mod acting;
 mod adoption;
 mod conditions;
@@ -31,6 +32,7 @@ mod routes;
 mod scene;
 mod shrinking;
 mod stopping;
+mod tls;
 mod updating;
 mod upgrading;
 mod world;

@@ -62,8 +62,14 @@ permit() {
 }
 # passfile: lets this member reach its leader.
 passfile() { sed 's/^/*:*:*:replication:/' "$(secret replication)" > /run/db/passfile; }
+# Members know each other by the password, which SCRAM binds to the channel: no date comes into it.
+case $DB_TLS in
+  Preferred | Required) CHANNEL='sslmode=require channel_binding=require' ;;
+  *) CHANNEL='sslmode=disable channel_binding=disable' ;;
+esac
 # The death of the other node is noticed in seconds.
 CONNINFO="host=$DB_LEADER_NAME user=replication passfile=/run/db/passfile connect_timeout=2 \
+$CHANNEL \
 keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000"
 # For what needs the leader's own word or data: until it takes writes there is none.
 LEADER="$CONNINFO target_session_attrs=read-write"

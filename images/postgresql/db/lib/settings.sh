@@ -35,9 +35,13 @@ majority() {
     $1 != self && $3 == "joined" { n++; names = names "\", \"" $1 }
     END { if (n) printf "ANY %d (\"-%s\")", (n + 1) / 2, names }'
 }
-# configuration: writes postgresql.conf to $DB_SCRATCH, if PostgreSQL finds no fault with it.
+# configuration: writes postgresql.conf and pg_hba.conf to $DB_SCRATCH, if PostgreSQL takes them.
 configuration() {
   [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory "PostgreSQL needs 128Mi of memory"
+  {
+    [ "$DB_TLS" != Required ] || echo 'hostnossl all,replication all all reject'
+    cat /db/pg_hba.conf
+  } > "$DB_SCRATCH/pg_hba.conf"
   cat > "$DB_SCRATCH/postgresql.conf" << CONF
 shared_buffers = $((memory / 4))B
 effective_cache_size = $((memory * 5 / 8))B
@@ -53,7 +57,10 @@ $(settings)
 listen_addresses = '*'
 unix_socket_directories = '/run/db'
 unix_socket_permissions = 0700
-hba_file = '/db/pg_hba.conf'
+hba_file = '/run/db/pg_hba.conf'
+ssl = $([ "$DB_TLS" = Disabled ] && echo off || echo on)
+ssl_cert_file = '$DB_SECRETS/tls/server.pem'
+ssl_key_file = '$DB_SECRETS/tls/server.pem'
 ident_file = '/dev/null'
 cluster_name = '$DB_SELF_ID'
 log_line_prefix = '%m [%p] %q%u@%d '

@@ -4,14 +4,21 @@
 DATA=/data/db
 KEPT=/data/meta/position # epoch, position and size of the files, as `measure` found them last
 NOBODY='127.0.0.1 1'     # a leader that never answers: its follower takes no writes
+# How other members are reached. The own engine has a socket, whatever becomes of its ports.
+case ${DB_TLS-} in
+  Preferred | Required) PORT=6380 CHANNEL="--tls --cacert $DB_SECRETS/tls/ca.crt" ;;
+  *) PORT=6379 CHANNEL='' ;;
+esac
 
 # redis HOST SECONDS COMMANDS: sends them as the administrator, one a line, and prints the replies.
 # Fails if one is an error; prints nothing if they take too long.
 redis() {
   read -r password < "$DB_SECRETS/admin/current" || [ "$password" ]
+  [ "$1" = localhost ] && to='-s /run/db/redis.sock' || to="-h $1 -p $PORT $CHANNEL"
   # With the password as an option, redis-cli would ask for the help of all commands first.
+  # shellcheck disable=SC2086
   replies=$(printf 'AUTH admin %s\n%s\n' "$password" "$3" |
-    timeout "$2" redis-cli -h "$1" --no-raw 2>&1) || [ $? -ne 124 ] || return
+    timeout "$2" redis-cli $to --no-raw 2>&1) || [ $? -ne 124 ] || return
   printf '%s\n' "${replies#OK?}"
   case $replies in *'(error)'* | 'Could not connect'*) return 1 ;; esac
 }
@@ -105,6 +112,30 @@ count() {
 buffers() {
   buffer=$((DB_MEMORY_BYTES > 0 ? (DB_MEMORY_BYTES - 33554432) / 4 : 268435456))
   echo "replica $buffer $((buffer / 2)) 60"
+}
+
+# doors: the settings of ports and TLS, one a line.
+doors() {
+  [ "$DB_TLS" = Disabled ] || printf 'tls-%s-file %s\n' cert "$DB_SECRETS/tls/server.pem" \
+    key "$DB_SECRETS/tls/server.pem" ca-cert "$DB_SECRETS/tls/ca.crt"
+  [ "$DB_TLS" = Disabled ] && echo tls-port 0 || echo tls-port 6380
+  [ "$DB_TLS" = Required ] && echo port 0 || echo port 6379
+  [ $PORT = 6380 ] && echo tls-replication yes || echo tls-replication no
+}
+
+# accounts: name and rules of each that is kept. Commands that are about all keys, or tell of
+# others, are for `app` only. Nothing may follow `~*` or `&*`.
+accounts() {
+  grep '^[^ ]* keep' "$DB_ACCOUNTS" | while read -r name _ grants; do
+    hashes=$(sha256sum "$DB_SECRETS/account.$name"/[ab] | sed 's/^/#/; s/ .*//' | tr '\n' ' ')
+    echo "$grants" | awk -v user="$name on $hashes" '{
+      for (i = 1; i <= NF; i++)
+        if ($i == "Write:channels:*") all = " &*"
+        else if (sub(/^Read:keys:/, "%R~", $i) || sub(/^Write:keys:/, "%RW~", $i) ||
+          sub(/^Write:channels:/, "\\&", $i)) rules = rules " " $i
+      print user "resetchannels" rules all " +@all -@admin -@dangerous +info -function -memory" \
+        " -pubsub -randomkey -scan -client|tracking -script|debug -script|flush -script|kill" }'
+  done
 }
 
 # settings [APPLY]: `key "value"` of each, as the engine takes them. What a member cannot work with

@@ -1,6 +1,7 @@
 //! What goes on all the time, each woken by every change of the state: the engine's life (`driver`),
 //! operations with their journal, polls, what a running engine is told (`reactions`), and its volumes (`usage`).
 
+pub mod accounts;
 pub mod driver;
 pub mod journal;
 pub mod operations;

@@ -1,5 +1,5 @@
 //! What a running engine is told when the view changes: its leader (`elections: agent`), its
-//! settings and durability.
+//! settings, durability and TLS.
 //!
 //! Invariant: level-triggered; what was told is compared with what the view says, and told again
 //! until it succeeds.
@@ -14,6 +14,7 @@ use backlot_standard::manifest::{DurabilityLevel, Elections};
 use backlot_standard::request::Reason;
 use backlot_standard::result::{Exit, ReconfigureOutput};
 use backlot_standard::status::Blocked;
+use backlot_standard::tls::AppliedTls;
 use backlot_standard::verb::Verb;
 
 use crate::log::{self, Level};
@@ -183,6 +184,7 @@ struct Change {
     durability: Option<DurabilityLevel>,
     members: String,
     raised_memory: u64,
+    tls: Option<AppliedTls>,
     call: bool,
 }
 
@@ -198,7 +200,9 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
     let (wanted, generation) = state.settings(&pilot.member.id, &image.manifest);
     let members = config::members_key(&held.view);
     let durability = held.view.durability;
+    let tls = config::tls(&held.view, &image.manifest).map(|it| it.at(log::unix_seconds()));
     let news = members != state.session.members
+        || tls != state.session.tls
         || durability != state.session.durability
         || state.session.reconfiguring
         || state.raised_memory > state.session.raised_memory
@@ -212,6 +216,7 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
         durability,
         members,
         raised_memory: state.raised_memory,
+        tls,
         call,
     })
 }
@@ -232,6 +237,19 @@ async fn apply(pilot: &Rc<Pilot>, image: &Image, change: &Change) -> Result<(), 
         let output: ReconfigureOutput = outcome
             .output()
             .map_err(|error| verb_failed(Verb::Reconfigure, &error).message)?;
+        let wanted = change.tls.as_ref().and_then(|it| it.certificate.as_ref());
+        if wanted.is_some() && wanted != output.certificate.as_ref() {
+            if pilot
+                .state
+                .borrow()
+                .view
+                .as_ref()
+                .is_some_and(|it| it.view.generation != change.view)
+            {
+                return Ok(()); // It was given a newer one, and is called again.
+            }
+            return Err("its port does not serve the certificate that it was given".to_owned());
+        }
         waiting = Some(output.pending_restart);
     }
     if pilot.state.borrow().session.starts != starts {
@@ -248,6 +266,7 @@ async fn apply(pilot: &Rc<Pilot>, image: &Image, change: &Change) -> Result<(), 
         if change.call {
             session.durability = change.durability;
             session.raised_memory = change.raised_memory;
+            session.tls.clone_from(&change.tls);
         } else if session.durability != change.durability {
             session.pending_restart.push(DURABILITY.to_owned());
         }

@@ -84,9 +84,7 @@ impl Pilot {
         call: &Call,
         timeout: u32,
     ) -> io::Result<(CallDirectory, BTreeMap<String, String>)> {
-        let credentials = self.settings.paths.at(layout::CREDENTIALS_DIR);
-        let secrets = self.settings.paths.secrets();
-        self.secrets.borrow_mut().refresh(&credentials, &secrets)?;
+        self.refresh_secrets(call.verb)?;
         let request = self.request(call, timeout)?;
         let number = self.next_call.get();
         self.next_call.set(number + 1);
@@ -95,6 +93,29 @@ impl Pilot {
         let mut env = base_env(paths);
         env.extend(directory.fill(paths, &serde_json::to_value(&request)?, &request)?);
         Ok((directory, env))
+    }
+
+    fn refresh_secrets(&self, verb: Verb) -> io::Result<()> {
+        let (paths, state) = (&self.settings.paths, self.state.borrow());
+        let (mut secrets, to) = (self.secrets.borrow_mut(), paths.secrets());
+        secrets.refresh(&paths.at(layout::CREDENTIALS_DIR), &to)?;
+        let view = state.view.as_ref().map(|held| &held.view);
+        let Some((view, sealed)) = view.and_then(|view| Some((view, view.sealed.as_ref()?))) else {
+            return Ok(());
+        };
+        let has_expired = view
+            .tls
+            .as_ref()
+            .is_some_and(|it| it.has_expired(log::unix_seconds()));
+        let key = paths.at(layout::IDENTITY_DIR).join("tls.key");
+        secrets.unseal((sealed, has_expired), (&self.member.id, &key), &to)?;
+        // It would confirm passwords that it has never seen.
+        if verb == Verb::Account && !secrets.are_of(sealed) {
+            return Err(io::Error::other(
+                "the view's secrets are not for this member",
+            ));
+        }
+        Ok(())
     }
 
     fn request(&self, call: &Call, timeout: u32) -> io::Result<Request> {

@@ -125,6 +125,7 @@ impl CallDirectory {
         let at = |name: &str| self.0.join(name);
         std::fs::write(at("request.json"), serde_json::to_vec(json)?)?;
         std::fs::write(at("members"), environment::members(request))?;
+        std::fs::write(at("accounts"), environment::accounts(request))?;
         std::fs::write(at("config"), environment::config(request))?;
         std::fs::write(at("settings"), environment::settings(request))?;
         let mut env: BTreeMap<String, String> = environment::scalars(request).into_iter().collect();
@@ -132,6 +133,7 @@ impl CallDirectory {
             ("DB_REQUEST", at("request.json")),
             ("DB_RESULT", at("result.json")),
             ("DB_MEMBERS", at("members")),
+            ("DB_ACCOUNTS", at("accounts")),
             ("DB_CONFIG", at("config")),
             ("DB_SETTINGS", at("settings")),
             ("DB_SCRATCH", self.scratch()),

@@ -140,6 +140,10 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
         config: settings,
         applied_config: situation.applied.cloned(),
         durability: view.durability,
+        tls: config::tls(view, situation.manifest)
+            .map(|it| it.stage)
+            .unwrap_or_default(),
+        accounts: view.accounts.clone(),
         reason: call.reason,
         params,
     })

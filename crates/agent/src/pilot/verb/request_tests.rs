@@ -40,6 +40,9 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         cluster_name: "m".to_owned(),
         log_archive: false,
         restoring: false,
+        tls: None,
+        accounts: vec![],
+        sealed: None,
         engine_name: "m-1a".to_owned(),
         groups: vec![GroupView {
             component: "data".to_owned(),

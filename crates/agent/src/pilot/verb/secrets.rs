@@ -2,7 +2,7 @@
 //! mode 0400.
 //!
 //! Copied from the projected volume, whose files are group-readable and change under a reader's
-//! feet. Invariant: a secret's value is never in a message, a log line, an argument or an
+//! feet; keys for TLS and passwords of accounts come sealed in the view. Invariant: a secret's value is never in a message, a log line, an argument or an
 //! environment variable.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use backlot_standard::sealed::Sealed;
+use backlot_standard::{accounts, tls};
+
+use crate::log::{self, Level};
 use crate::pilot::disk;
 
 /// Stands where a secret was.
@@ -21,6 +25,8 @@ const TELLING: usize = 4;
 #[derive(Debug, Default)]
 pub struct Secrets {
     copied: Option<BTreeMap<(String, String), FileState>>,
+    /// The sealed part that was opened last, and whether its certificate had expired.
+    opened: Option<(Sealed, bool)>,
 }
 
 type FileState = (u64, u64, i64, i64, u64);
@@ -40,13 +46,64 @@ impl Secrets {
             disk::replace_volatile(&to.join(name).join(version), &value, 0o400)?;
         }
         for (name, version) in scan(to)?.into_keys() {
-            if !present.contains_key(&(name.clone(), version.clone())) {
+            if !is_sealed(&name) && !present.contains_key(&(name.clone(), version.clone())) {
                 std::fs::remove_file(to.join(name).join(version))?;
             }
         }
         self.copied = Some(present);
         Ok(())
     }
+
+    /// Brings `to` up to date with the sealed part of a view, which `member` opens with the private key in the file `key`. One
+    /// that is not for it leaves the files as they are: the engine goes on with them.
+    pub fn unseal(
+        &mut self,
+        (sealed, has_expired): (&Sealed, bool),
+        (member, key): (&str, &Path),
+        to: &Path,
+    ) -> io::Result<()> {
+        if self
+            .opened
+            .as_ref()
+            .is_some_and(|it| it.0 == *sealed && it.1 == has_expired)
+        {
+            return Ok(());
+        }
+        let Some(mut files) = sealed.open(member, &std::fs::read(key)?) else {
+            log::event(
+                Level::Error,
+                "the view's secrets are not for this member",
+                &[],
+            );
+            return Ok(());
+        };
+        if let Some(files) = files.get_mut(tls::DIRECTORY).filter(|_| has_expired) {
+            let peer = files.get(tls::PEER).cloned();
+            files.extend(peer.map(|peer| (tls::SERVER.to_owned(), peer)));
+        }
+        for (name, files) in &files {
+            make_directory(&to.join(name))?;
+            for (file, content) in files {
+                disk::replace_volatile(&to.join(name).join(file), content.as_bytes(), 0o400)?;
+            }
+        }
+        for (name, file) in scan(to)?.into_keys() {
+            if is_sealed(&name) && !files.get(&name).is_some_and(|it| it.contains_key(&file)) {
+                std::fs::remove_file(to.join(name).join(file))?;
+            }
+        }
+        self.opened = Some((sealed.clone(), has_expired));
+        Ok(())
+    }
+
+    /// Whether the files are those of this sealed part.
+    pub fn are_of(&self, sealed: &Sealed) -> bool {
+        self.opened.as_ref().is_some_and(|it| it.0 == *sealed)
+    }
+}
+
+fn is_sealed(name: &str) -> bool {
+    name == tls::DIRECTORY || name.starts_with(accounts::DIRECTORY_PREFIX)
 }
 
 /// The current value of a secret, as the verbs see it. A trailing newline is part of a value only

@@ -94,6 +94,7 @@ impl World {
     pub fn write(&mut self, database: &Database, write: &Write) {
         match write {
             Write::Succession(_) => panic!("the tests of the operator do this"),
+            Write::Keyring { target, order } => self.patch(target, &super::doors::keyring(order)),
             Write::ClusterSecret(order) => self.fill_secret(order),
             Write::Create(object) => self.put(object, true),
             Write::Apply(object) => self.put(object, false),
@@ -200,6 +201,7 @@ impl World {
             .members
             .iter()
             .flat_map(|member| [format!("{member}.crt"), format!("{member}.key")]);
+        let certificates = certificates.chain(["ca.key".to_owned()]);
         for key in certificates.chain(order.passwords.keys().map(|name| format!("secret.{name}"))) {
             data.entry(key)
                 .or_insert_with(|| ByteString(format!("value-{version}").into_bytes()));

@@ -55,7 +55,7 @@ pub struct Agent {
     stopped: bool,
     /// Whether the agent made its engine the leader.
     pub promoted: bool,
-    config: ConfigStatus,
+    pub(super) config: ConfigStatus,
     pub blocked: Option<Blocked>,
 }
 

@@ -3,6 +3,7 @@
 //! are asserted where the act is carried out.
 
 mod api;
+mod doors;
 mod engine;
 mod kubernetes;
 mod members;
@@ -21,7 +22,7 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-pub use api::typed;
+pub use api::{merge, typed};
 pub use engine::Engine;
 pub use kubernetes::{Driver, from, operator};
 pub use members::{Agent, Volume};
@@ -93,7 +94,8 @@ pub struct World {
     /// Writes that were carried out.
     pub written: Vec<String>,
     acts: usize,
-    now: Timestamp,
+    /// The time.
+    pub now: Timestamp,
     counter: u64,
     seen: Option<Snapshot>,
     view: Option<ClusterView>,
@@ -192,7 +194,7 @@ impl World {
     /// Merges into the spec, as `kubectl patch` would.
     pub fn edit(&mut self, change: Value) {
         let mut spec = serde_json::to_value(&self.database.spec).unwrap();
-        api::merge(&mut spec, &change);
+        merge(&mut spec, &change);
         self.database.spec = serde_json::from_value::<DatabaseSpec>(spec).unwrap();
         self.database.metadata.generation = self
             .database
@@ -371,6 +373,7 @@ impl World {
         self.now += jiff::SignedDuration::from_secs(1);
         self.tick_kubernetes();
         self.tick_members();
+        self.tick_doors();
         let is_up = |name: &String| self.agents.get(name).is_some_and(Agent::is_up);
         self.disrupted = self
             .disrupted

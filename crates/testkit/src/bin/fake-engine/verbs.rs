@@ -410,6 +410,7 @@ impl Call {
                 &ReconfigureOutput {
                     values,
                     pending_restart: pending,
+                    certificate: None,
                 },
             ),
             Err(error) => refused(31, "EngineSilent", &error.to_string()),

@@ -1,0 +1,104 @@
+//! Tells the running engine its accounts: after every start, when they change, and when it begins or ceases to take writes.
+//!
+//! Invariant: an account that is refused is tried again for ever, and holds up neither others nor settings.
+
+use std::rc::Rc;
+
+use backlot_member::back_off;
+use backlot_standard::accounts::{AccountOutput, AppliedAccounts};
+use backlot_standard::request::Reason;
+use backlot_standard::verb::Verb;
+
+use crate::pilot::Pilot;
+use crate::pilot::image::Image;
+use crate::pilot::state::{State, fresh};
+use crate::pilot::verb::request::Call;
+use crate::pilot::verb::secrets;
+
+/// Longest reason of a refusal, in characters: a report has one for each account.
+const LONGEST: usize = 400;
+
+/// Keeps accounts as the view wants them, as long as the process lives.
+pub async fn keep(pilot: Rc<Pilot>) {
+    let Some(image) = pilot
+        .image
+        .as_ref()
+        .ok()
+        .filter(|it| it.manifest.accounts.is_some())
+    else {
+        return;
+    };
+    let (mut changed, mut failures) = (pilot.changed.subscribe(), 0);
+    let wanted_now = || wanted(&pilot.state.borrow(), image);
+    loop {
+        changed.borrow_and_update();
+        let is_due =
+            |it: &AppliedAccounts| pilot.state.borrow().session.accounts.as_ref() != Some(it);
+        let Some(wanted) = wanted_now().filter(is_due) else {
+            let _ = changed.changed().await;
+            continue;
+        };
+        if apply(&pilot, &wanted).await {
+            failures = 0;
+            continue;
+        }
+        let news = async {
+            while wanted_now().as_ref() == Some(&wanted) && changed.changed().await.is_ok() {}
+        };
+        let _ = tokio::time::timeout(back_off(failures), news).await;
+        failures += 1;
+    }
+}
+
+/// What a call is to bring about; `None` when none can be made now.
+fn wanted(state: &State, image: &Image) -> Option<AppliedAccounts> {
+    if !state.is_running() || state.terminating || state.is_changing_role() {
+        return None;
+    }
+    let accounts = state.view.as_ref()?.view.accounts.iter();
+    Some(AppliedAccounts {
+        writable: fresh(state.role.as_ref(), &image.manifest)?.writable,
+        digests: accounts
+            .map(|it| (it.username.clone(), it.digest.clone()))
+            .collect(),
+        ..AppliedAccounts::default()
+    })
+}
+
+/// Calls the verb and notes what came of it; answers whether all is as wanted.
+async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
+    let run = || {
+        let state = pilot.state.borrow();
+        (
+            state.session.starts,
+            state.view.as_ref().map(|held| held.view.accounts.clone()),
+        )
+    };
+    let before = run();
+    let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, Reason::Config);
+    call.params
+        .insert("writable".to_owned(), wanted.writable.into());
+    let outcome = pilot.call(&call).await;
+    if outcome.is_cancelled() || run() != before {
+        // What it has done, and by which view, is not known.
+        pilot.update_session(|session| session.accounts = None);
+        return true;
+    }
+    let output = outcome.output::<AccountOutput>();
+    let why = |username: &String| {
+        let why = output
+            .as_ref()
+            .map_or_else(Some, |it| it.refused.get(username))?;
+        let why = secrets::redact(why, &pilot.settings.paths.secrets());
+        Some((username.clone(), why.chars().take(LONGEST).collect()))
+    };
+    let applied = AppliedAccounts {
+        refused: wanted.digests.keys().filter_map(why).collect(),
+        ..wanted.clone()
+    };
+    // Without accounts, too, a call that failed is repeated: it locks those that are gone.
+    let applied = Some(applied).filter(|it| output.is_ok() || !it.refused.is_empty());
+    let is_done = applied.as_ref() == Some(wanted);
+    pilot.update_session(|session| session.accounts = applied);
+    is_done
+}

@@ -1,0 +1,140 @@
+//! Certificates and accounts come sealed in the view; only what the engine confirms is reported.
+
+use std::fs::read_to_string;
+
+use backlot_standard::sealed::Sealed;
+use backlot_standard::tls::{Stage, TlsView};
+use backlot_standard::view::ClusterView;
+use serde_json::json;
+
+use crate::support::{TestMember, view};
+
+/// Its port serves what the file has.
+const SERVES: &str =
+    r#"result "{\"output\": {\"certificate\": \"$(cat $DB_SECRETS/tls/server.pem)\"}}"; exit 0"#;
+
+fn member() -> TestMember {
+    let mut member = TestMember::new(&[
+        "render",
+        "prepare",
+        "found",
+        "health",
+        "role",
+        "reconfigure",
+        "account",
+    ]);
+    let doors =
+        "standard: \"0.6\"\ntls: {port: client, uri: x}\naccounts: {overlap: native, grants: []}";
+    member.edit_manifest("standard: \"0.1\"", doors);
+    member.behave("reconfigure", SERVES);
+    member.start_founded();
+    member
+}
+
+fn with_doors(
+    member: &TestMember,
+    generation: u64,
+    certificate: &str,
+    not_after: i64,
+    users: &[&str],
+) -> ClusterView {
+    let mut view = view(generation, true);
+    let mut files = json!({"tls": {"server.pem": certificate, "peer.pem": "the-peer"}});
+    for user in users {
+        files[format!("account.{user}")] = json!({"a": format!("password-of-{user}")});
+        let account = json!({"username": user, "grants": [], "digest": user});
+        view.accounts.push(serde_json::from_value(account).unwrap());
+    }
+    let key = std::fs::read(member.path("backlot/identity/tls.key")).unwrap();
+    let readers = [(&*view.members[0].id, &key[..])];
+    view.sealed = Sealed::new(
+        &serde_json::from_value(files).unwrap(),
+        b"secret",
+        readers.into_iter(),
+    );
+    let (server, peer) = (certificate.to_owned(), "the-peer".to_owned());
+    view.tls = Some(TlsView {
+        stage: Stage::Required,
+        digest: server.clone(),
+        not_after,
+        server,
+        peer,
+    });
+    view
+}
+
+fn serves(member: &TestMember, certificate: &str) {
+    let served = || member.status().config.tls.and_then(|it| it.certificate);
+    member.wait(certificate, || served().as_deref() == Some(certificate));
+}
+
+#[test]
+fn a_certificate_counts_when_the_port_serves_it_and_one_that_expires_is_replaced() {
+    let member = member();
+    member.show(&with_doors(&member, 3, "first", i64::MAX, &[]));
+    serves(&member, "first");
+    member.behave(
+        "reconfigure",
+        r#"result '{"output": {"certificate": "first"}}'; exit 0"#,
+    );
+    member.show(&with_doors(&member, 4, "second", i64::MAX, &[]));
+    member.wait("it is told", || {
+        member
+            .status()
+            .config
+            .error
+            .is_some_and(|it| it.contains("does not serve"))
+    });
+    serves(&member, "first");
+    member.behave("reconfigure", SERVES);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    member.show(&with_doors(
+        &member,
+        5,
+        "third",
+        i64::try_from(now).unwrap() + 3,
+        &[],
+    ));
+    serves(&member, "the-peer");
+}
+
+#[test]
+fn passwords_outlast_the_memory_of_a_node_and_never_lie_on_the_volume() {
+    let mut member = member();
+    let refuse = r#"result "{\"output\": {\"refused\": {\"bad\": \"not $(cat $DB_SECRETS/account.bad/a)\"}}}"; exit 0"#;
+    member.behave("account", refuse);
+    member.show(&with_doors(&member, 3, "first", i64::MAX, &["bad", "good"]));
+    let told = |member: &TestMember, count| {
+        member.wait("accounts", || {
+            member
+                .status()
+                .config
+                .accounts
+                .is_some_and(|it| it.digests.len() == count)
+        });
+    };
+    told(&member, 2);
+    let status = member.status().config;
+    assert_eq!(
+        json!(status.accounts.unwrap().refused),
+        json!({"bad": "not [secret]"})
+    );
+    assert_eq!(status.error, None);
+    assert!(
+        !read_to_string(member.path("data/.backlot/view.json"))
+            .unwrap()
+            .contains("password-of")
+    );
+
+    assert_eq!(member.terminate(), Some(0));
+    std::fs::remove_dir_all(member.path("run/db/secrets")).unwrap();
+    member.start();
+    told(&member, 2);
+    assert_eq!(
+        read_to_string(member.path("run/db/secrets/account.good/a")).unwrap(),
+        "password-of-good"
+    );
+    member.show(&with_doors(&member, 4, "first", i64::MAX, &["bad"]));
+    told(&member, 1);
+    assert!(!member.path("run/db/secrets/account.good/a").exists());
+}

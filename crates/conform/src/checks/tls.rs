@@ -1,0 +1,82 @@
+//! TLS (SPEC §5.7). Every other check runs with it, too, where the image has it.
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_api::database::TlsMode;
+use backlot_standard::tls::AUTHORITIES;
+
+use super::member::REFUSAL;
+use super::{no_workload, single, three};
+use crate::claims::Claims;
+use crate::kit::Kit;
+
+/// Why an image is not asked.
+pub fn none(claims: &Claims) -> Option<&'static str> {
+    no_workload(claims).or_else(|| {
+        claims
+            .manifest
+            .tls
+            .is_none()
+            .then_some("the manifest has no `tls`")
+    })
+}
+
+/// The same for checks with three members.
+pub fn none_of_three(claims: &Claims) -> Option<&'static str> {
+    none(claims).or_else(|| single(claims))
+}
+
+fn gets_in(kit: &Kit, authority: Option<&str>) -> Result<bool> {
+    let (hosts, password) = (kit.hosts(&kit.bound_members()), kit.password()?);
+    Ok(kit
+        .workload_trusting(authority, ("verify", 1), &hosts, &password, REFUSAL)
+        .is_ok())
+}
+
+fn authority(kit: &Kit) -> Result<String> {
+    kit.binding()?
+        .remove(AUTHORITIES)
+        .context("the binding has no authority")
+}
+
+/// A new Database refuses clear text.
+pub fn clear_text(kit: &mut Kit) -> Result<()> {
+    ensure!(!gets_in(kit, None)?, "the workload got in without TLS");
+    kit.verify()
+}
+
+/// Off, on, and to another authority: members go on copying, and no container is started again.
+pub fn changes(kit: &mut Kit) -> Result<()> {
+    let members = three(&kit.claims);
+    let processes = |kit: &Kit| -> Result<Vec<_>> {
+        kit.members()
+            .iter()
+            .map(|it| kit.first_process(it))
+            .collect()
+    };
+    let before = processes(kit)?;
+    for mode in [TlsMode::Optional, TlsMode::Disabled, TlsMode::Required] {
+        kit.edit(|database| database.spec.tls.mode = Some(mode))?;
+        kit.wait_ready(members)?;
+        kit.write_more()?;
+        let is_open = gets_in(kit, None)?;
+        ensure!(
+            is_open == (mode != TlsMode::Required),
+            "with {mode:?} clear text works: {is_open}"
+        );
+    }
+    let old = authority(kit)?;
+    kit.edit(|database| {
+        let rotation = &mut database.spec.tls.rotation;
+        (rotation.request_id, rotation.overlap) = (Some("kit".to_owned()), Some("0s".to_owned()));
+    })?;
+    kit.wait("the old authority is given up", kit.patience, || {
+        Ok((!authority(kit)?.contains(&old)).then_some(()))
+    })?;
+    kit.wait_ready(members)?;
+    ensure!(
+        !gets_in(kit, Some(&old))?,
+        "the workload got in although it trusts only the old authority"
+    );
+    ensure!(processes(kit)? == before, "a container was started again");
+    kit.write_more()
+}

@@ -1,0 +1,194 @@
+//! One account: entered, confirmed, given new passwords, dropped.
+
+use backlot_api::Account;
+use backlot_standard::accounts::Accounts;
+use backlot_standard::status::EnginePhase;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use super::Facts;
+use super::ledger::{Entry, Ledger, Password};
+use crate::origin;
+use crate::reason::{Refusal, refuse};
+use crate::rotation::{Schedule, after};
+use crate::snapshot::Snapshot;
+
+/// Accounts of one Database. Every member is told of all at once, and the operator keeps them in memory.
+const MOST: usize = 100;
+
+/// Moves an account's entry on. Answers what its condition says: that all is well, or why not.
+pub(super) fn advance(
+    facts: &Facts<'_>,
+    account: &Account,
+    ledger: &mut Ledger,
+    due: &mut Option<Timestamp>,
+) -> Result<String, Refusal> {
+    let (snapshot, offer) = host(facts, account)?;
+    let username = account.username();
+    if account.metadata.deletion_timestamp.is_some() {
+        let entry = ledger.0.entry(username.clone()).or_default();
+        entry.drop = true;
+        confirmed(snapshot, &username, entry)?;
+        ledger.0.remove(&username);
+        return Err(refuse("AccountPending", "it is dropped"));
+    }
+    let schedule = check(account, offer, ledger)?;
+    let entry = ledger.0.entry(username.clone()).or_default();
+    if entry.drop {
+        // Its finalizer was taken away, and this is another Account of the same name.
+        *entry = Entry::default();
+    }
+    entry.account = account.name_any();
+    entry.grants.clone_from(&account.spec.grants);
+    let since = entry.since.unwrap_or(facts.now);
+    let mut is_due = |time| {
+        let at = after(since, time);
+        if at > facts.now {
+            *due = Some(due.map_or(at, |known| known.min(at)));
+        }
+        at <= facts.now
+    };
+    if entry.previous.is_some() && is_due(schedule.overlap) {
+        entry.previous = None;
+    }
+    let is_asked = schedule.is_asked(entry.request_id.as_ref());
+    let wants_another = entry.current.is_none() || is_asked || schedule.every.is_some_and(is_due);
+    if wants_another && entry.next.is_none() && entry.previous.is_none() {
+        let slot = if entry.current.as_ref().is_some_and(|it| it.slot == 'a') {
+            'b'
+        } else {
+            'a'
+        };
+        entry.next = Some(Password {
+            slot,
+            value: (facts.password)(),
+        });
+        entry.request_id.clone_from(&schedule.request_id);
+    }
+    confirmed(snapshot, &username, entry)?;
+    entry.confirmed = Some(entry.digest());
+    if entry.next.is_some() {
+        entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
+        entry.since = Timestamp::from_second(facts.now.as_second()).ok();
+    }
+    let until = entry
+        .previous
+        .as_ref()
+        .and(entry.since)
+        .map(|since| after(since, schedule.overlap));
+    match until {
+        Some(until) if is_asked => Err(refuse(
+            "RotationWaits",
+            format!(
+                "the password before holds until {until}, and there are two at most. Shorten spec.rotation.overlap to go on"
+            ),
+        )),
+        Some(until) => Ok(format!(
+            "{username} has a new password; the one before holds until {until}"
+        )),
+        None => Ok(format!("{username} can connect")),
+    }
+}
+
+/// The Database, if it can have accounts now.
+fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a Accounts), Refusal> {
+    let name = &account.spec.database;
+    let snapshot = facts
+        .snapshot
+        .filter(|it| it.database.metadata.deletion_timestamp.is_none());
+    let snapshot = snapshot.ok_or_else(|| {
+        refuse(
+            "NoSuchDatabase",
+            format!("spec.database: there is no Database {name} in this namespace"),
+        )
+    })?;
+    let waits = || {
+        refuse(
+            "AccountPending",
+            format!("Database {name} does not serve yet"),
+        )
+    };
+    let wanted = facts
+        .wanted
+        .filter(|_| snapshot.objects.secret.is_some())
+        .ok_or_else(waits)?;
+    let manifest = &wanted.manifest;
+    let offer = manifest.accounts.as_ref().ok_or_else(|| {
+        let (engine, version) = (&manifest.engine, &manifest.version);
+        refuse("NotOffered", format!("spec.database: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
+    })?;
+    if origin::is_closed(&snapshot.database, manifest) {
+        return Err(waits());
+    }
+    Ok((snapshot, offer))
+}
+
+/// Whether a spec can be entered. While it cannot, the user stays as it was.
+fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedule, Refusal> {
+    let (refused, username) = (
+        |why: String| refuse("AccountRefused", format!("spec.{why}")),
+        account.username(),
+    );
+    offer
+        .check_username(&username)
+        .map_err(|why| refused(format!("username: {why}")))?;
+    match ledger.0.get(&username) {
+        Some(other) if other.account != account.name_any() => {
+            return Err(refused(format!(
+                "username: Account {} has `{username}`. Choose another name",
+                other.account
+            )));
+        }
+        None if ledger.0.len() >= MOST => {
+            return Err(refused(format!(
+                "database: it has {MOST} accounts, which is the most. Delete one"
+            )));
+        }
+        _ => {}
+    }
+    for (index, grant) in account.spec.grants.iter().enumerate() {
+        offer
+            .check_grant(grant)
+            .map_err(|why| refused(format!("grants[{index}].{why}")))?;
+    }
+    Schedule::read(&account.spec.rotation).map_err(refused)
+}
+
+/// Whether the engine has the entry as it is: by the word of a member that takes writes, and of all others that run. One that is
+/// away is told when it is back; that it has to be told again after a start or a failover takes nothing back.
+fn confirmed(snapshot: &Snapshot, username: &str, entry: &Entry) -> Result<(), Refusal> {
+    let digest = entry.digest();
+    let heard = snapshot
+        .agents
+        .iter()
+        .filter_map(|(member, it)| Some((member, it.known()?)));
+    let (mut late, mut is_written) = (None, false);
+    for (member, status) in heard.filter(|(_, it)| it.engine.phase == EnginePhase::Running) {
+        let applied = status
+            .config
+            .accounts
+            .as_ref()
+            .filter(|it| it.digests.get(username) == Some(&digest));
+        if let Some(why) = applied.and_then(|it| it.refused.get(username)) {
+            let reason = if entry.drop {
+                "DropRefused"
+            } else {
+                "EngineRefuses"
+            };
+            return Err(refuse(reason, format!("{member} says: {why}")));
+        }
+        late = late.or(applied.is_none().then_some(member));
+        is_written |= applied.is_some_and(|it| it.writable);
+    }
+    let why = match late {
+        _ if entry.confirmed.as_ref() == Some(&digest) => return Ok(()),
+        None if is_written => return Ok(()),
+        _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
+        Some(member) => format!("{member} has not confirmed it yet"),
+        None => "no member takes writes".to_owned(),
+    };
+    Err(refuse(
+        "AccountPending",
+        format!("the engine is told of {username}: {why}"),
+    ))
+}

@@ -1,0 +1,234 @@
+//! Accounts of a Database: what is entered into its [`Ledger`], and what each Account is told (docs/accounts.md, ADR 21).
+//!
+//! Invariants: bindings and conditions are made only from a ledger that is stored; a user is dropped only for an Account that
+//! is being deleted, and one whose Account has vanished is locked; an Account that is refused holds up no other.
+
+mod ledger;
+mod life;
+
+use backlot_api::database::BindingReference;
+use backlot_api::{Account, AccountStatus, Shared, labels};
+use backlot_standard::accounts::Overlap;
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::{Resource as _, ResourceExt as _};
+use serde_json::{Value, json};
+
+use crate::build::{self, Kind, Login, Object};
+use crate::plan::{Target, Write};
+use crate::reason::{Refusal, refuse, truncate};
+use crate::snapshot::{Snapshot, named};
+use crate::wanted::Wanted;
+use crate::{gates, names};
+use ledger::Entry;
+pub use ledger::Ledger;
+
+/// What decisions about the accounts of one Database may use.
+pub struct Facts<'a> {
+    /// The time.
+    pub now: Timestamp,
+    /// The Database, if there is one.
+    pub snapshot: Option<&'a Snapshot>,
+    /// What its members follow, if anything.
+    pub wanted: Option<&'a Wanted>,
+    /// All Accounts that name it.
+    pub accounts: &'a [Shared<Account>],
+    /// Secrets with its label; those of Accounts as [`veil`] leaves them.
+    pub secrets: &'a [Shared<Secret>],
+    /// Makes a password.
+    pub password: &'a dyn Fn() -> String,
+}
+
+/// What is to be done.
+#[derive(Debug, Default)]
+pub struct Step {
+    /// Writes of Secrets.
+    pub writes: Vec<Write>,
+    /// Accounts with the finalizers that they are to have.
+    pub finalizers: Vec<Account>,
+    /// Accounts with the status that they are to have.
+    pub statuses: Vec<Account>,
+    /// When something is to be done although nothing happens.
+    pub due: Option<Timestamp>,
+}
+
+/// Decides.
+pub fn step(facts: &Facts<'_>) -> Step {
+    let snapshot = facts
+        .snapshot
+        .filter(|it| it.database.metadata.deletion_timestamp.is_none());
+    let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
+    let stored = Ledger::of(secret);
+    let (mut step, mut ledger) = (Step::default(), stored.clone());
+    ledger.0.retain(|username, entry| {
+        named(facts.accounts, &entry.account).is_some_and(|it| it.username() == *username)
+    });
+    for account in facts.accounts {
+        let own = |ledger: &Ledger| {
+            ledger
+                .0
+                .get(&account.username())
+                .filter(|it| it.account == account.name_any())
+                .cloned()
+        };
+        let is_held = account
+            .finalizers()
+            .iter()
+            .any(|it| it == labels::DROP_USER);
+        let is_deleted = account.metadata.deletion_timestamp.is_some();
+        if is_deleted && own(&stored).is_none() || !is_deleted && !is_held {
+            step.finalizers
+                .extend((is_held == is_deleted).then(|| with_finalizer(account, !is_deleted)));
+            continue;
+        }
+        let outcome = life::advance(facts, account, &mut ledger, &mut step.due);
+        let entry = own(&stored);
+        let binding = entry
+            .as_ref()
+            .filter(|_| !is_deleted)
+            .and_then(|it| binding(facts, account, it));
+        let write = binding.as_ref().and_then(|it| keep(facts, it));
+        let is_bound = binding.is_some() && write.is_none();
+        step.writes.extend(write);
+        // The news of the ledger's write brings the next look.
+        if own(&ledger) == entry {
+            step.statuses
+                .extend(told(facts, account, entry.as_ref(), outcome, is_bound));
+        }
+    }
+    if let Some(secret) = secret.filter(|_| ledger != stored) {
+        let text = serde_json::to_vec(&ledger).unwrap_or_default();
+        step.writes.push(Write::Patch {
+            target: Target::of(Kind::Secret, secret),
+            patch: json!({"data": {Ledger::ENTRY: ByteString(text)}}),
+        });
+    }
+    step
+}
+
+fn with_finalizer(account: &Account, has_it: bool) -> Account {
+    let mut account = account.clone();
+    account
+        .finalizers_mut()
+        .retain(|it| it != labels::DROP_USER);
+    account
+        .finalizers_mut()
+        .extend(has_it.then(|| labels::DROP_USER.to_owned()));
+    account
+}
+
+fn secret_name(account: &Account) -> String {
+    account.name_any() + names::ACCOUNT_ENDING
+}
+
+/// An Account's binding, once a password is confirmed.
+fn binding(facts: &Facts<'_>, account: &Account, entry: &Entry) -> Option<Object> {
+    let (snapshot, wanted, password) = (facts.snapshot?, facts.wanted?, entry.current.as_ref()?);
+    let granted = entry
+        .grants
+        .iter()
+        .find(|it| it.kind == "database")
+        .map(|it| &it.name);
+    let login = Login {
+        username: Some(match wanted.manifest.accounts.as_ref()?.overlap {
+            Overlap::Native => account.username(),
+            Overlap::TwinUser => format!("{}_{}", account.username(), password.slot),
+        }),
+        password: Some(password.value.clone()),
+        database: granted
+            .or(wanted.manifest.binding.database.as_ref())
+            .cloned(),
+    };
+    let members = build::bound_members(wanted, &snapshot.database.status.as_ref()?.groups);
+    let (secret, domain) = (
+        snapshot.objects.secret.as_ref()?,
+        &snapshot.operator.cluster_domain,
+    );
+    let mut binding = build::binding_of(
+        wanted,
+        (secret_name(account), login),
+        &members,
+        secret,
+        domain,
+    )?;
+    binding.body["metadata"]["ownerReferences"] = json!([account.owner_ref(&())?]);
+    Some(binding)
+}
+
+/// The write that a binding needs, if any.
+fn keep(facts: &Facts<'_>, binding: &Object) -> Option<Write> {
+    let Some(live) = named(facts.secrets, &binding.name) else {
+        return Some(Write::Create(binding.clone()));
+    };
+    let live = serde_json::to_value(live).ok()?;
+    let binding = build::without_leftovers(binding.clone(), facts.wanted?);
+    let mut veiled = binding.body.clone();
+    let entries = veiled["data"].as_object_mut()?.values_mut();
+    entries
+        .filter(|it| !it.is_null())
+        .for_each(|it| *it = json!(digest(it)));
+    (!build::covers(&live, &veiled)).then(|| Write::Apply(binding.at(&live)))
+}
+
+fn digest(value: &Value) -> ByteString {
+    ByteString(gates::hash(value).into_bytes())
+}
+
+/// Leaves of an Account's binding what tells whether it is right: anybody can make many large Secrets with such a name.
+pub fn veil(secret: &mut Secret) {
+    let entries = secret.data.take().into_iter().flatten().take(32);
+    secret.data = Some(
+        entries
+            .map(|(key, value)| (key, digest(&json!(value))))
+            .collect(),
+    );
+}
+
+/// The Account with another status, if it needs one.
+fn told(
+    facts: &Facts<'_>,
+    account: &Account,
+    entry: Option<&Entry>,
+    outcome: Result<String, Refusal>,
+    is_bound: bool,
+) -> Option<Account> {
+    let name = secret_name(account);
+    let unbound = || {
+        refuse(
+            "BindingPending",
+            format!("Secret {name} is being written. If this lasts, another Secret has its name"),
+        )
+    };
+    let (status, reason, message) =
+        match outcome.and_then(|it| is_bound.then_some(it).ok_or_else(unbound)) {
+            Ok(message) => ("True", "Ready", message),
+            Err(why) => ("False", why.reason, why.message),
+        };
+    let before = account
+        .status
+        .iter()
+        .flat_map(|it| &it.conditions)
+        .find(|it| it.status == status);
+    let new = AccountStatus {
+        observed_generation: account.metadata.generation,
+        binding: entry
+            .and_then(|it| it.current.as_ref())
+            .map(|_| BindingReference { name }),
+        password_since: entry.and_then(|it| it.since).map(Time),
+        conditions: vec![Condition {
+            type_: "Ready".to_owned(),
+            status: status.to_owned(),
+            reason: reason.to_owned(),
+            message: truncate(&message),
+            observed_generation: account.metadata.generation,
+            last_transition_time: before
+                .map_or(Time(facts.now), |it| it.last_transition_time.clone()),
+        }],
+    };
+    (account.status.as_ref() != Some(&new)).then(|| Account {
+        status: Some(new),
+        ..account.clone()
+    })
+}

@@ -1,0 +1,289 @@
+//! TLS of engines: the stage that members are told, and what their [`Keyring`] needs next (docs/tls.md, ADR 21).
+//!
+//! Invariant: stages of two members are never further apart than those that work together.
+
+mod keyring;
+
+use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
+use backlot_standard::request::MemberState;
+use backlot_standard::tls::{AppliedTls, Stage};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::build::Kind;
+use crate::plan::{Event, Plan, Target, Write};
+use crate::reason::working;
+pub use crate::rotation::Schedule;
+use crate::rotation::after;
+use crate::snapshot::Snapshot;
+use crate::wanted::Wanted;
+use crate::{cluster, names};
+pub use keyring::{Authority, Issuer, Keyring, Order, Pair, Step, Terms};
+
+/// Half of the life of an authority.
+const AUTHORITY: SignedDuration = SignedDuration::from_hours(24 * 1825);
+
+/// What is wanted of TLS, checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedTls {
+    /// Where it goes.
+    pub mode: TlsMode,
+    /// What members were told last.
+    pub stage: Stage,
+    /// How long a certificate holds.
+    pub duration: SignedDuration,
+    /// When the authority is replaced.
+    pub rotation: Schedule,
+}
+
+/// The stage at which a mode is reached.
+pub(crate) fn goal(mode: TlsMode) -> Stage {
+    match mode {
+        TlsMode::Required => Stage::Required,
+        TlsMode::Optional => Stage::Preferred,
+        TlsMode::Disabled => Stage::Disabled,
+    }
+}
+
+impl WantedTls {
+    /// Whether bindings have clients use it: only while every member takes it.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.stage == Stage::Required
+            || self.stage == Stage::Preferred && self.mode != TlsMode::Disabled
+    }
+}
+
+/// The next stage on the way to `goal`. To take more is always safe; all else needs the word of every member.
+fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
+    match stage {
+        _ if stage == goal => stage,
+        Stage::Disabled => Stage::Allowed,
+        Stage::Required => Stage::Preferred,
+        _ if !is_confirmed => stage,
+        Stage::Allowed if goal > stage => Stage::Preferred,
+        Stage::Allowed => Stage::Disabled,
+        Stage::Preferred if goal > stage => Stage::Required,
+        Stage::Preferred => Stage::Allowed,
+    }
+}
+
+/// What members work with, as far as they say. One that has not joined and says nothing starts with the newest view.
+fn reports<'a>(
+    snapshot: &'a Snapshot,
+    groups: &'a [GroupStatus],
+) -> Vec<(&'a str, Option<&'a AppliedTls>)> {
+    let members = groups.iter().flat_map(|group| &group.members);
+    let report = |member: &'a MemberRecord| {
+        let said = cluster::member_status(snapshot, member).and_then(|it| it.config.tls.as_ref());
+        (member.state == MemberState::Joined || said.is_some()).then_some((&*member.name, said))
+    };
+    members.filter_map(report).collect()
+}
+
+/// Plans stage and keys. Answers whether members can be told anything: not while they are to have keys that are not there.
+pub(crate) fn advance(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    groups: &[GroupStatus],
+    plan: &mut Plan,
+) -> bool {
+    let Some(tls) = &wanted.tls else { return true };
+    let keyring = Keyring::of(snapshot.objects.secret.as_deref());
+    let before = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.tls.as_ref());
+    let reports = reports(snapshot, groups);
+    let lacks = |has: &dyn Fn(&AppliedTls) -> bool| {
+        reports
+            .iter()
+            .find(|(_, said)| !said.is_some_and(has))
+            .map(|it| it.0)
+    };
+    let late = lacks(&|it| it.stage == tls.stage);
+    let is_confirmed = late.is_none() && !reports.is_empty();
+    let is_founded = groups.iter().any(|group| group.founded);
+    let stage = match &keyring {
+        _ if !is_founded => goal(tls.mode),
+        Some(_) => next_stage(tls.stage, goal(tls.mode), is_confirmed),
+        None => tls.stage,
+    };
+    let is_needless = keyring.is_none() && stage == Stage::Disabled;
+    let applied =
+        is_needless || stage == tls.stage && (is_confirmed || before.is_some_and(|it| it.applied));
+    let digest = keyring.as_ref().map(|it| it.view(stage).digest);
+    let has_files = |it: &AppliedTls| Some(&it.digest) == digest.as_ref();
+    let mut heard = reports.iter().filter_map(|(_, said)| *said).peekable();
+    let served = keyring
+        .as_ref()
+        .filter(|_| heard.peek().is_some() && heard.all(has_files));
+    let not_after = served
+        .map(|it| Time(it.issued.not_after()))
+        .or_else(|| before?.not_after.clone());
+    plan.tls = Some(TlsStatus {
+        mode: tls.mode,
+        stage,
+        applied,
+        not_after: not_after.filter(|_| stage != Stage::Disabled),
+    });
+    if is_founded && !(applied && stage == goal(tls.mode)) {
+        let who = late.map_or_else(String::new, |member| {
+            format!("; {member} has not confirmed {:?}", tls.stage)
+        });
+        plan.activities.push(working(
+            "TlsChanging",
+            format!("TLS becomes {:?}{who}", tls.mode),
+        ));
+    }
+    let is_told = keyring.is_some() || is_needless;
+    if stage != Stage::Disabled || tls.mode != TlsMode::Disabled {
+        keep_keys(
+            snapshot,
+            (wanted, tls),
+            keyring,
+            lacks(&has_files).is_none(),
+            plan,
+        );
+    }
+    is_told
+}
+
+/// What a keyring needs next, and when. `is_taken`: every member works with it as it is.
+fn next_step(
+    keyring: &Keyring,
+    tls: &WantedTls,
+    terms: &Terms,
+    is_taken: bool,
+) -> (Timestamp, Step) {
+    let (issued, authority, now) = (&keyring.issued, &keyring.authority, terms.since);
+    let fits = issued.names == terms.names && issued.duration == terms.duration;
+    let renewal = if fits {
+        after(issued.since, issued.duration / 3 * 2)
+    } else {
+        now
+    };
+    let rotation = match (&keyring.next, &keyring.previous) {
+        (Some(next), _) => {
+            is_taken.then(|| (after(next.since, tls.rotation.overlap), Step::Switch))
+        }
+        (None, Some(_)) => is_taken.then_some((now, Step::Retire)),
+        (None, None) if tls.rotation.is_asked(authority.request_id.as_ref()) => {
+            Some((now, Step::Announce))
+        }
+        (None, None) => Some((
+            after(authority.since, tls.rotation.every.unwrap_or(AUTHORITY)),
+            Step::Announce,
+        )),
+    };
+    rotation
+        .filter(|(at, _)| *at < renewal)
+        .unwrap_or((renewal, Step::Issue))
+}
+
+fn keep_keys(
+    snapshot: &Snapshot,
+    (wanted, tls): (&Wanted, &WantedTls),
+    keyring: Option<Keyring>,
+    is_taken: bool,
+    plan: &mut Plan,
+) {
+    let Some(secret) = &snapshot.objects.secret else {
+        return;
+    };
+    let terms = Terms {
+        names: names::certified(
+            &wanted.name,
+            &wanted.namespace,
+            &snapshot.operator.cluster_domain,
+        ),
+        // As certificates and status have it.
+        since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
+        duration: tls.duration,
+    };
+    let (at, step) = keyring.as_ref().map_or((terms.since, Step::Issue), |it| {
+        next_step(it, tls, &terms, is_taken)
+    });
+    if at > snapshot.now {
+        plan.due = Some(at);
+        return;
+    }
+    let had_keys = tls.stage != Stage::Disabled
+        && snapshot
+            .database
+            .status
+            .iter()
+            .flat_map(|it| &it.groups)
+            .any(|it| it.founded);
+    if keyring.is_none() && had_keys {
+        let message =
+            "the keys for TLS were lost, and are made anew: clients must read their binding again"
+                .to_owned();
+        plan.events.push(Event {
+            reason: "KeysReplaced",
+            message,
+        });
+    }
+    let request_id = tls.rotation.request_id.clone();
+    plan.writes.push(Write::Keyring {
+        target: Target::of(Kind::Secret, secret),
+        order: Box::new(Order {
+            step,
+            keyring,
+            terms,
+            request_id,
+        }),
+    });
+}
+
+/// The condition `Encrypted`: whether it holds, its reason, and its message.
+pub(crate) fn verdict(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    status: Option<&TlsStatus>,
+) -> (bool, &'static str, String) {
+    let Some(tls) = &wanted.tls else {
+        return (
+            false,
+            "NotOffered",
+            "this image has no TLS: clients and their passwords travel in clear text".to_owned(),
+        );
+    };
+    let Some(status) = status else {
+        return (false, "TlsChanging", "members were not told yet".to_owned());
+    };
+    let keyring = Keyring::of(snapshot.objects.secret.as_deref());
+    let rotation = match keyring.map(|it| (it.next, it.previous)) {
+        Some((Some(next), _)) => {
+            let at = after(next.since, tls.rotation.overlap);
+            format!(
+                "; bindings have a new authority, which signs from {at} on, once every member trusts it"
+            )
+        }
+        Some((None, Some(_))) => {
+            "; the old authority is trusted until every member serves the new certificate"
+                .to_owned()
+        }
+        _ => String::new(),
+    };
+    match status.mode {
+        mode if !status.applied || status.stage != goal(mode) => {
+            (false, "TlsChanging", format!("TLS becomes {mode:?}"))
+        }
+        TlsMode::Required => (
+            true,
+            "TlsRequired",
+            format!("clear text is refused{rotation}"),
+        ),
+        TlsMode::Optional => (
+            false,
+            "TlsOptional",
+            format!("members use TLS, and clients may use clear text{rotation}"),
+        ),
+        TlsMode::Disabled => (
+            false,
+            "TlsDisabled",
+            "all is in clear text; begin with spec.tls.mode: Optional".to_owned(),
+        ),
+    }
+}

@@ -1,0 +1,77 @@
+//! `spec.tls`: what it comes to when it is silent, and what the image can do.
+
+use backlot_api::database::{Tls, TlsMode};
+use backlot_standard::tls::Stage;
+use jiff::SignedDuration;
+
+use super::draft::Draft;
+use crate::calendar;
+use crate::reason::{Refusal, refuse};
+use crate::tls::{Keyring, Schedule, WantedTls, goal};
+
+fn times(tls: &Tls) -> Result<(SignedDuration, Schedule), String> {
+    let duration = calendar::duration(tls.duration.as_deref().unwrap_or("90d"), "1m", "825d");
+    Ok((
+        duration.map_err(|why| format!("duration: {why}"))?,
+        Schedule::read(&tls.rotation)?,
+    ))
+}
+
+pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
+    let (tls, manifest) = (&draft.spec.tls, &draft.image.manifest);
+    let status = draft
+        .snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.tls.as_ref());
+    let image = format!("{} {}", manifest.engine, manifest.version);
+    let why = match tls.mode {
+        _ if manifest.tls.is_some() => None,
+        _ if status.is_some_and(|it| it.stage != Stage::Disabled || !it.applied) => Some(format!(
+            "mode: this image of {image} has no TLS. Go back to the one that runs, and set Disabled first"
+        )),
+        Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
+            "mode: this image of {image} has no TLS. Leave the field out"
+        )),
+        Some(TlsMode::Disabled) | None => None,
+    };
+    let all = why.into_iter().chain(times(tls).err());
+    all.map(|why| refuse("TlsRefused", format!("spec.tls.{why}")))
+        .collect()
+}
+
+/// What is wanted, where the image has TLS. Clients of a cluster that has served without it are never locked out unasked.
+pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
+    draft.image.manifest.tls.as_ref()?;
+    let (duration, rotation) = times(&draft.spec.tls).ok()?;
+    let status = draft.snapshot.database.status.as_ref();
+    let mut recorded = draft.founding.iter().flat_map(|it| &it.groups);
+    let is_founded = recorded.any(|it| it.founded)
+        || status.iter().flat_map(|it| &it.groups).any(|it| it.founded);
+    let is_clear = is_founded && Keyring::of(draft.snapshot.objects.secret.as_deref()).is_none();
+    let status = status.and_then(|it| it.tls.as_ref());
+    let default = if is_clear {
+        TlsMode::Disabled
+    } else {
+        TlsMode::Required
+    };
+    let mode = draft
+        .spec
+        .tls
+        .mode
+        .or(status.map(|it| it.mode))
+        .unwrap_or(default);
+    let first = if is_clear {
+        Stage::Disabled
+    } else {
+        goal(mode)
+    };
+    let stage = status.map_or(first, |it| it.stage);
+    Some(WantedTls {
+        mode,
+        stage,
+        duration,
+        rotation,
+    })
+}

@@ -1,0 +1,284 @@
+//! Accounts come, get new passwords, and go. The operator dies after every write, and a binding's password works at every moment.
+
+use std::cell::Cell;
+
+use backlot_api::{Account, Shared};
+use backlot_core::accounts::{self, Facts};
+use backlot_core::plan::Write;
+use backlot_core::validate;
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World, from, merge};
+
+struct Scene {
+    world: World,
+    accounts: Vec<Shared<Account>>,
+    bindings: Vec<Secret>,
+    passwords: Cell<u32>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+        world.settle();
+        Self {
+            world,
+            accounts: vec![],
+            bindings: vec![],
+            passwords: Cell::new(0),
+        }
+    }
+
+    fn apply(&mut self, name: &str, spec: &Value) {
+        let grants = json!([{"kind": "database", "name": "shop", "access": "Own"}]);
+        let new = json!({"metadata": {"name": name, "uid": name}, "spec": {"database": "orders", "grants": grants}});
+        let mut object = self
+            .accounts
+            .iter()
+            .find(|it| it.name_any() == name)
+            .map_or(new, |it| json!(it));
+        merge(&mut object["spec"], spec);
+        self.put(from(object));
+        self.settle();
+    }
+
+    fn put(&mut self, account: Account) {
+        self.accounts
+            .retain(|it| it.name_any() != account.name_any());
+        if account.metadata.deletion_timestamp.is_none() || !account.finalizers().is_empty() {
+            self.accounts.push(account.into());
+        }
+    }
+
+    fn delete(&mut self, name: &str) {
+        let account = self
+            .accounts
+            .iter_mut()
+            .find(|it| it.name_any() == name)
+            .unwrap();
+        account.metadata.deletion_timestamp = Some(self.world.now.into());
+        self.bindings.retain(|it| !it.name_any().starts_with(name));
+        self.settle();
+    }
+
+    /// Does the first thing that is to be done; answers whether there was any.
+    fn act(&mut self) -> bool {
+        let snapshot = self.world.snapshot();
+        let veiled = self.bindings.iter().cloned().map(|mut it| {
+            accounts::veil(&mut it);
+            it.into()
+        });
+        let step = accounts::step(&Facts {
+            now: self.world.now,
+            snapshot: Some(&snapshot),
+            wanted: validate::routed(&snapshot).as_ref(),
+            accounts: &self.accounts,
+            secrets: &veiled.collect::<Vec<_>>(),
+            password: &|| {
+                format!(
+                    "password-{}",
+                    self.passwords.replace(self.passwords.get() + 1)
+                )
+            },
+        });
+        match (
+            step.writes.first(),
+            step.finalizers.iter().chain(&step.statuses).next(),
+        ) {
+            (Some(Write::Create(object) | Write::Apply(object)), _) => {
+                let mut body = json!({});
+                merge(&mut body, &object.body);
+                self.bindings.retain(|it| it.name_any() != object.name);
+                self.bindings.push(from(body));
+            }
+            (Some(write), _) => self.world.write(&snapshot.database, write),
+            (None, Some(account)) => self.put(account.clone()),
+            (None, None) => return false,
+        }
+        true
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..16 {
+            self.act();
+            self.world.step();
+            for binding in &self.bindings {
+                assert!(
+                    self.works(&login(binding)),
+                    "{:?} is refused",
+                    login(binding)
+                );
+            }
+        }
+        assert!(!self.act(), "something is written at rest");
+    }
+
+    fn login(&self, account: &str) -> (String, String) {
+        login(
+            self.bindings
+                .iter()
+                .find(|it| it.name_any() == format!("{account}-account"))
+                .unwrap(),
+        )
+    }
+
+    /// On every member that is heard of.
+    fn works(&self, (user, password): &(String, String)) -> bool {
+        let (name, slot) = user.rsplit_once('_').unwrap();
+        let mut heard = self
+            .world
+            .names()
+            .into_iter()
+            .filter(|it| !self.world.silent.contains_key(it));
+        heard.all(|member| {
+            let files = self.world.unsealed(&member).unwrap();
+            files
+                .get(&format!("account.{name}"))
+                .and_then(|it| it.get(slot))
+                == Some(password)
+        })
+    }
+
+    fn ready(&self, name: &str) -> String {
+        let account = self
+            .accounts
+            .iter()
+            .find(|it| it.name_any() == name)
+            .unwrap();
+        let ready = &account.status.as_ref().unwrap().conditions[0];
+        format!("{} {}: {}", ready.status, ready.reason, ready.message)
+    }
+}
+
+fn login(binding: &Secret) -> (String, String) {
+    let text =
+        |key: &str| String::from_utf8(binding.data.as_ref().unwrap()[key].0.clone()).unwrap();
+    assert_eq!(text("database"), "shop");
+    (text("username"), text("password"))
+}
+
+#[test]
+fn the_old_password_holds_for_the_overlap_and_there_are_never_three() {
+    let mut scene = Scene::new();
+    scene.apply("web-shop", &json!({}));
+    assert_eq!(scene.ready("web-shop"), "True Ready: web_shop can connect");
+    let first = scene.login("web-shop");
+    scene.apply("web-shop", &json!({"rotation": {"requestId": "1"}}));
+    let second = scene.login("web-shop");
+    assert!(first.0 != second.0 && first.1 != second.1 && scene.works(&first));
+    scene.apply("web-shop", &json!({"rotation": {"requestId": "2"}}));
+    assert!(scene.ready("web-shop").starts_with("False RotationWaits") && scene.works(&first));
+    scene.world.now += SignedDuration::from_hours(24);
+    scene.settle();
+    assert!(!scene.works(&first) && scene.works(&second) && scene.login("web-shop") != second);
+    assert!(scene.ready("web-shop").starts_with("True"));
+}
+
+#[test]
+fn a_schedule_rotates_also_while_a_follower_is_away() {
+    let mut scene = Scene::new();
+    scene.apply("shop", &json!({"rotation": {"every": "30d"}}));
+    let first = scene.login("shop");
+    let leader = scene.world.database.status.clone().unwrap().leader.unwrap();
+    let follower = scene
+        .world
+        .names()
+        .into_iter()
+        .find(|it| *it != leader)
+        .unwrap();
+    scene.world.silent.insert(follower, 100);
+    scene.world.now += SignedDuration::from_hours(24 * 30);
+    scene.settle();
+    assert_ne!(scene.login("shop"), first);
+}
+
+#[test]
+fn nothing_is_bound_that_the_engine_was_not_told() {
+    let mut scene = Scene::new();
+    scene.world.edit(json!({"paused": true}));
+    scene.apply("shop", &json!({}));
+    assert!(scene.ready("shop").ends_with("the Database is paused") && scene.bindings.is_empty());
+}
+
+#[test]
+fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
+    let mut scene = Scene::new();
+    scene.apply("shop", &json!({}));
+    let grant =
+        |kind, name, access| json!({"grants": [{"kind": kind, "name": name, "access": access}]});
+    for (name, spec, words) in [
+        (
+            "app",
+            json!({}),
+            "spec.username: `app` is one of the type's own",
+        ),
+        (
+            "shop-a",
+            json!({}),
+            "spec.username: `shop_a` ends like the logins",
+        ),
+        (
+            "thief",
+            json!({"username": "shop"}),
+            "Account shop has `shop`",
+        ),
+        (
+            "evil",
+            json!({"username": "x; drop"}),
+            "spec.username: `x; drop` is not",
+        ),
+        (
+            "shop",
+            grant("topic", "t", "Read"),
+            "spec.grants[0].kind: there is no `topic`; use database",
+        ),
+        (
+            "shop",
+            grant("database", "t", "Write"),
+            "spec.grants[0].access",
+        ),
+        (
+            "shop",
+            grant("database", "a'b", "Read"),
+            "spec.grants[0].name",
+        ),
+    ] {
+        scene.apply(name, &spec);
+        assert!(scene.ready(name).contains(words), "{}", scene.ready(name));
+        assert_eq!(scene.bindings.len(), 1);
+    }
+    scene.delete("thief");
+    assert!(scene.works(&scene.login("shop")) && scene.accounts.len() == 4);
+}
+
+#[test]
+fn a_user_is_dropped_only_for_a_deletion_and_locked_in_any_case() {
+    let mut scene = Scene::new();
+    for name in ["plain", "owner", "lost"] {
+        scene.apply(name, &json!({}));
+    }
+    let logins = ["plain", "owner", "lost"].map(|it| scene.login(it));
+    scene.delete("plain");
+    scene.delete("owner");
+    assert!(
+        scene.ready("owner").starts_with("False DropRefused")
+            && scene.ready("owner").ends_with("it owns a table")
+    );
+    scene.accounts.retain(|it| it.name_any() != "lost");
+    scene.bindings.clear();
+    scene.settle();
+    assert!(logins.iter().all(|it| !scene.works(it)));
+    let told = scene.world.plan().view.unwrap().accounts;
+    assert_eq!(
+        told.iter()
+            .map(|it| (&*it.username, it.drop))
+            .collect::<Vec<_>>(),
+        [("owner", true)]
+    );
+    // The Database's own deletion does not wait for it.
+    scene.world.database.metadata.deletion_timestamp = Some(scene.world.now.into());
+    assert!(scene.act() && scene.accounts.is_empty());
+}

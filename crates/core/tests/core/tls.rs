@@ -1,0 +1,168 @@
+//! TLS comes, goes and is renewed; `world::doors` has the laws.
+
+use backlot_core::tls::Keyring;
+use jiff::SignedDuration;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World};
+
+fn ready(tls: &Value) -> World {
+    let mut world = World::of(
+        Shape::Quorum.with_doors(),
+        json!({"members": 3, "tls": tls}),
+    );
+    world.settle();
+    assert!(
+        world.condition("Ready").starts_with("True"),
+        "{}",
+        world.condition("Ready")
+    );
+    world
+}
+
+fn keyring(world: &World) -> Keyring {
+    Keyring::of(world.objects.secret.as_deref()).unwrap()
+}
+
+#[test]
+fn a_new_database_refuses_clear_text_and_its_binding_says_whom_to_trust() {
+    let world = ready(&json!({}));
+    assert!(world.condition("Encrypted").starts_with("True"));
+    assert_eq!(world.bound("ca.crt"), Some(keyring(&world).roots()));
+    assert!(world.bound("uri").unwrap().starts_with("acmes://"));
+    assert!(!world.bound("ca.crt").unwrap().contains("peer"));
+    let view = serde_json::to_string(&world.plan().view).unwrap();
+    assert!(
+        !view.contains("key;")
+            && world.unsealed("orders-0").unwrap()["tls"]["server.pem"].contains("key;")
+    );
+}
+
+#[test]
+fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    assert!(world.condition("Encrypted").starts_with("False NotOffered"));
+    world.edit(json!({"tls": {"mode": "Required"}}));
+    assert!(world.refusals()[0].contains("has no TLS"));
+    world.edit(json!({"tls": null}));
+    world.publish(Shape::Quorum.with_doors());
+    world.settle();
+    assert!(
+        world
+            .condition("Encrypted")
+            .starts_with("False TlsDisabled")
+    );
+    assert_eq!(world.bound("ca.crt"), None);
+    // Nor does the field's removal lock anybody out.
+    world.edit(json!({"tls": {"mode": "Optional"}}));
+    world.settle();
+    world.edit(json!({"tls": null}));
+    world.settle();
+    assert!(
+        world
+            .condition("Encrypted")
+            .starts_with("False TlsOptional")
+    );
+}
+
+#[test]
+fn every_change_of_mode_keeps_the_laws_with_a_silent_member_second_thoughts_and_crashes() {
+    let modes = ["Disabled", "Optional", "Required"];
+    for (from, to) in modes
+        .iter()
+        .flat_map(|a| modes.map(|b| (*a, b)))
+        .filter(|(a, b)| a != b)
+    {
+        let ready = ready(&json!({"mode": from}));
+        for (steps, last) in [(0, to), (1, from), (2, to), (3, from)] {
+            let mut world = ready.clone();
+            world.edit(json!({"tls": {"mode": to}}));
+            (0..steps).for_each(|_| drop(world.step()));
+            world.silent.insert("orders-1".into(), 8);
+            (0..3).for_each(|_| drop(world.step()));
+            world.edit(json!({"tls": {"mode": last}}));
+            world.settle_with_crashes(1 + steps % 2);
+            assert!(
+                world.condition("Encrypted").contains(&format!("Tls{last}")),
+                "{from} {to} {steps}"
+            );
+            assert_eq!(world.bound("verify").is_some(), last != "Disabled");
+        }
+    }
+}
+
+#[test]
+fn it_is_not_ready_before_every_member_has_confirmed() {
+    let mut world = ready(&json!({"mode": "Optional"}));
+    world.silent.insert("orders-1".into(), 50);
+    world.edit(json!({"tls": {"mode": "Required"}}));
+    world.settle_with_obstacles();
+    assert!(
+        world
+            .condition("Encrypted")
+            .starts_with("False TlsChanging")
+    );
+    assert!(
+        world
+            .condition("Progressing")
+            .contains("orders-1 has not confirmed")
+    );
+}
+
+#[test]
+fn a_certificate_is_renewed_after_two_thirds_also_while_a_member_is_away() {
+    let mut world = ready(&json!({}));
+    let first = keyring(&world);
+    let due = world.plan().due.unwrap();
+    assert_eq!(
+        due.duration_since(first.issued.since),
+        SignedDuration::from_hours(60 * 24)
+    );
+    world.now = due;
+    world.silent.insert("orders-1".into(), 50);
+    world.settle_with_obstacles();
+    let second = keyring(&world);
+    assert!(second.server != first.server && second.authority == first.authority);
+    let told = world
+        .database
+        .status
+        .clone()
+        .unwrap()
+        .tls
+        .unwrap()
+        .not_after
+        .unwrap();
+    assert_eq!(told.0, second.issued.not_after());
+}
+
+#[test]
+fn a_new_authority_signs_only_after_the_overlap_and_when_all_trust_it() {
+    let mut world = ready(&json!({}));
+    let old = keyring(&world).roots();
+    world.edit(json!({"tls": {"rotation": {"requestId": "leak", "overlap": "1h"}}}));
+    world.settle();
+    assert_eq!(keyring(&world).authority.root.certificate, old);
+    assert_eq!(world.bound("ca.crt").unwrap().matches("root").count(), 2);
+    world.now += SignedDuration::from_hours(1);
+    world.silent.insert("orders-1".into(), 25);
+    world.settle_with_obstacles();
+    assert_eq!(keyring(&world).authority.root.certificate, old);
+    world.settle_with_crashes(1);
+    let new = keyring(&world);
+    assert!(!new.roots().contains(&old) && new.next.is_none());
+    world.edit(json!({"tls": null}));
+    world.settle();
+    assert_eq!(keyring(&world), new);
+}
+
+#[test]
+fn times_that_cannot_work_are_refused_by_name() {
+    let mut world = ready(&json!({}));
+    world.edit(json!({"tls": {"duration": "10s"}}));
+    assert!(world.refusals()[0].contains("spec.tls.duration: `10s` is no time from 1m to 825d"));
+    world.edit(json!({"tls": {"duration": null, "rotation": {"every": "1h"}}}));
+    assert!(
+        world.refusals()[0]
+            .contains("spec.tls.rotation.every: must be longer than rotation.overlap")
+    );
+}

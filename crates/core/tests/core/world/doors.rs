@@ -1,0 +1,154 @@
+//! TLS and accounts of the engines, and the laws that they keep at every moment.
+
+use std::convert::Infallible;
+
+use backlot_core::snapshot::UsableImage;
+use backlot_core::tls::{Issuer, Keyring, Order, Pair, Terms};
+use backlot_standard::accounts::AppliedAccounts;
+use backlot_standard::sealed::Files;
+use backlot_standard::tls::Stage;
+use k8s_openapi::ByteString;
+use serde_json::{Value, json};
+
+use super::{Shape, World, from};
+
+/// A certificate is its own name, and then that of its signer.
+struct Names;
+
+fn pair(certificate: String) -> Pair {
+    Pair {
+        key: "key;".into(),
+        fingerprint: certificate.clone(),
+        certificate,
+    }
+}
+
+impl Issuer for Names {
+    type Error = Infallible;
+
+    fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), Infallible> {
+        let since = terms.since;
+        Ok((
+            pair(format!("root {since};")),
+            pair(format!("peer {since};")),
+        ))
+    }
+
+    fn certificate(&self, root: &Pair, terms: &Terms) -> Result<Pair, Infallible> {
+        Ok(pair(format!(
+            "server {} by {}",
+            terms.since, root.certificate
+        )))
+    }
+}
+
+/// The patch that carries an order out.
+pub fn keyring(order: &Order) -> Value {
+    let text = serde_json::to_vec(&order.carry_out(&Names).unwrap()).unwrap();
+    json!({"data": {Keyring::ENTRY: ByteString(text)}})
+}
+
+impl Shape {
+    /// Its image with TLS and accounts.
+    pub fn with_doors(self) -> UsableImage {
+        let mut image = self.image();
+        let port = image.manifest.binding.port.clone();
+        image.pinned += "-doors";
+        image.manifest.tls = from(
+            json!({"port": port, "uri": "acmes://{username}@{host}", "extra": {"verify": "yes"}}),
+        );
+        let grant = json!({"kind": "database", "access": ["Read", "Own"], "description": ""});
+        image.manifest.accounts =
+            from(json!({"overlap": "twinUser", "reserved": ["app"], "grants": [grant]}));
+        image
+    }
+}
+
+impl World {
+    /// What a member finds in the sealed part of its view.
+    pub fn unsealed(&self, member: &str) -> Option<Files> {
+        let view = self
+            .volumes
+            .get(&self.volume_name(member)?)?
+            .view
+            .as_ref()?;
+        let key = self
+            .objects
+            .secret
+            .as_ref()?
+            .data
+            .as_ref()?
+            .get(&format!("{member}.key"))?;
+        view.sealed.as_ref()?.open(member, &key.0)
+    }
+
+    /// An entry of the Database's binding.
+    pub fn bound(&self, key: &str) -> Option<String> {
+        let value = self.objects.binding.as_ref()?.data.as_ref()?.get(key)?;
+        String::from_utf8(value.0.clone()).ok()
+    }
+
+    /// Engines take up what their views say.
+    pub(super) fn tick_doors(&mut self) {
+        if self.image.manifest.tls.is_none() {
+            return;
+        }
+        let up: Vec<_> = self
+            .agents
+            .keys()
+            .filter(|it| self.is_up(it))
+            .cloned()
+            .collect();
+        let mut all = vec![];
+        for name in &up {
+            let (view, files) = (self.volume(name).view.clone().unwrap(), self.unsealed(name));
+            let accounts = view.accounts.iter();
+            let accounts = AppliedAccounts {
+                writable: self.report(name).role.unwrap().writable,
+                digests: accounts
+                    .clone()
+                    .map(|it| (it.username.clone(), it.digest.clone()))
+                    .collect(),
+                refused: accounts
+                    .filter(|it| it.drop && it.username == "owner")
+                    .map(|it| (it.username.clone(), "it owns a table".into()))
+                    .collect(),
+            };
+            let config = &mut self.agents.get_mut(name).unwrap().config;
+            (config.tls, config.accounts) = (view.tls.as_ref().map(|it| it.at(0)), Some(accounts));
+            all.push((
+                view.tls.map(|it| it.stage).unwrap_or_default(),
+                files.and_then(|mut it| it.remove("tls")),
+            ));
+        }
+        for ((stage, files), (other, others)) in
+            all.iter().flat_map(|a| all.iter().map(move |b| (a, b)))
+        {
+            if *stage < Stage::Preferred {
+                assert_ne!(
+                    *other,
+                    Stage::Required,
+                    "one speaks clear text, which another refuses"
+                );
+                continue;
+            }
+            assert_ne!(
+                *other,
+                Stage::Disabled,
+                "one speaks TLS, which another does not"
+            );
+            let signer = others.as_ref().unwrap()["server.pem"]
+                .split_once(" by ")
+                .unwrap()
+                .1;
+            assert!(
+                files.as_ref().unwrap()["ca.crt"].contains(signer),
+                "members do not know each other"
+            );
+            assert!(
+                self.bound("ca.crt").is_none_or(|it| it.contains(signer)),
+                "clients do not know a member"
+            );
+        }
+    }
+}

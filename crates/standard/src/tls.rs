@@ -1,0 +1,95 @@
+//! TLS of the engine: what an image offers, what members are told, and what they confirm (SPEC §5.7).
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Directory of the files below `$DB_SECRETS`.
+pub const DIRECTORY: &str = "tls";
+/// Key and certificate that the engine serves.
+pub const SERVER: &str = "server.pem";
+/// Key and certificate that only members trust, and that never end.
+pub const PEER: &str = "peer.pem";
+/// Whom members trust; in a binding, whom clients do.
+pub const AUTHORITIES: &str = "ca.crt";
+
+/// How applications connect with TLS. What is named here takes the place of the same in `binding`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Tls {
+    /// Name of the port; it may be that of `binding`.
+    pub port: String,
+    /// Connection URI with placeholders, which has the client check the certificate.
+    pub uri: String,
+    /// More keys of the binding.
+    #[serde(default)]
+    pub extra: BTreeMap<String, String>,
+}
+
+/// How far an engine is with TLS. Members whose stages are neighbours work together.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+pub enum Stage {
+    /// It takes and speaks clear text.
+    #[default]
+    Disabled,
+    /// It takes both, and speaks clear text to other members.
+    Allowed,
+    /// It takes both, and speaks TLS to other members.
+    Preferred,
+    /// It takes and speaks TLS only.
+    Required,
+}
+
+/// What the view says of TLS. The files are in its sealed part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TlsView {
+    /// The stage that every member is to have.
+    pub stage: Stage,
+    /// Name of the files' content.
+    pub digest: String,
+    /// Unix seconds at which the certificate in [`SERVER`] ends.
+    pub not_after: i64,
+    /// Its SHA-256, in lower case hex.
+    pub server: String,
+    /// That of the one in [`PEER`].
+    pub peer: String,
+}
+
+/// What an engine works with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AppliedTls {
+    /// The stage.
+    pub stage: Stage,
+    /// [`TlsView::digest`].
+    pub digest: String,
+    /// SHA-256 of the certificate that its port serves; absent without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+}
+
+impl TlsView {
+    /// Whether [`PEER`] stands in for [`SERVER`] at these Unix seconds: members must know each other also when
+    /// nobody has renewed it.
+    pub fn has_expired(&self, now: i64) -> bool {
+        now >= self.not_after
+    }
+
+    /// What an engine is to work with at these Unix seconds.
+    pub fn at(&self, now: i64) -> AppliedTls {
+        let served = if self.has_expired(now) {
+            &self.peer
+        } else {
+            &self.server
+        };
+        AppliedTls {
+            stage: self.stage,
+            digest: self.digest.clone(),
+            certificate: (self.stage != Stage::Disabled).then(|| served.clone()),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! An Account can do what it was granted and no more, outlives a failover, gets a new password under load, and goes.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::knocker::Knocker;
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::load::Load;
+use backlot_standard::accounts::{Access, Grant};
+use serde_json::json;
+
+#[test]
+fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<()> {
+    for profile in profiles()? {
+        let Some([write, read]) = &profile.grants else {
+            continue;
+        };
+        let Some(scene) = scene(&format!("accounts-{}", profile.class))? else {
+            return Ok(());
+        };
+        let load = Load::new(&scene, &profile, &json!({}))?;
+        load.database.wait_true("Encrypted")?;
+        let writer = account(&scene, &load.database, "writer", write)?;
+        writer.write(1, 30)?;
+        let reader = account(&scene, &load.database, "reader", read)?;
+        reader.verify(1, 30)?;
+        let (knocker, looker) = (Knocker::new(&writer)?, Knocker::new(&reader)?);
+        ensure!(looker.once("/bindings/db").is_err(), "a reader writes");
+
+        knocker.keep()?;
+        knocker.unharmed("a new password", || {
+            let rotation = json!({"spec": {"rotation": {"requestId": "1", "overlap": "20s"}}});
+            scene.kubectl.patch("account", "writer", &rotation)?;
+            says(&writer, "writer", "has a new password")?;
+            knocker
+                .once("/tmp/kept")
+                .context("the old password does not overlap")?;
+            knocker.refresh()?;
+            says(&writer, "writer", "can connect")
+        })?;
+        ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
+
+        load.order("restart", &[])?;
+        writer.write(31, 40)?;
+        reader.verify(1, 40)?;
+        let elsewhere = Grant {
+            name: "app".to_owned(),
+            ..read.clone()
+        };
+        scene.kubectl.patch(
+            "account",
+            "reader",
+            &json!({"spec": {"grants": [elsewhere]}}),
+        )?;
+        says(&reader, "reader", "can connect")?;
+        ensure!(
+            reader.client(&["verify", "21", "40"]).is_err(),
+            "a grant that was taken back holds"
+        );
+
+        scene
+            .kubectl
+            .run(&["delete", "account", "reader", "--timeout=60s"])?;
+        knocker.refresh()?;
+        knocker.keep()?;
+        wait_for("a write", LIMIT, || knocker.once("/tmp/kept").map(Some))?;
+        scene
+            .kubectl
+            .run(&["delete", "account", "writer", "--wait=false"])?;
+        if write.access == Access::Own {
+            says(
+                &writer,
+                "writer",
+                &format!("owner of {} {}", write.kind, write.name),
+            )?;
+        } else {
+            scene
+                .kubectl
+                .run(&["wait", "--for=delete", "account/writer", "--timeout=60s"])?;
+        }
+        ensure!(
+            knocker.once("/tmp/kept").is_err(),
+            "an account that was deleted writes"
+        );
+        load.database.verify(1, 20)?;
+        scene.clean_up()?;
+    }
+    Ok(())
+}
+
+/// Makes an Account, and an application that has its binding.
+fn account(scene: &Scene, database: &Database, name: &str, grant: &Grant) -> Result<Database> {
+    let (spec, begun) = (
+        json!({"database": database.name, "grants": [grant]}),
+        Instant::now(),
+    );
+    let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": name}, "spec": spec});
+    scene.kubectl.apply(&object.to_string())?;
+    says(database, name, "can connect")?;
+    println!(
+        "{:<14} {name} was ready after {:.1} s",
+        database.name,
+        begun.elapsed().as_secs_f32()
+    );
+    let application = database.with_binding(&format!("{name}-account"));
+    application.start_client(&scene.image("client")?)?;
+    Ok(application)
+}
+
+/// Waits for these words in an Account's condition, for its present spec.
+fn says(database: &Database, name: &str, words: &str) -> Result<()> {
+    let wait = wait_for(words, LIMIT / 10, || {
+        let account = database
+            .kubectl
+            .get("account", name)?
+            .context("it is gone")?;
+        let ready = &account["status"]["conditions"][0];
+        let is_present = ready["observedGeneration"] == account["metadata"]["generation"];
+        ensure!(
+            is_present && ready["message"].to_string().contains(words),
+            "{ready}"
+        );
+        Ok(Some(()))
+    });
+    wait.with_context(|| database.story())
+}
