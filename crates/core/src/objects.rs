@@ -6,17 +6,20 @@ use std::collections::BTreeMap;
 use backlot_api::database::{ChangeKind, DeletionPolicy, GroupStatus, MemberRecord, Revision};
 use backlot_api::{Shared, labels};
 use backlot_standard::request::MemberState;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::accounts::Ledger;
 use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
 use crate::plan::{Event, Plan, Target, Write};
-use crate::reason::{stuck, working};
-use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, label, named};
+use crate::reason::{Activity, stuck, working};
+use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
+use crate::tls::Keyring;
 use crate::wanted::{Wanted, WantedComponent};
 use crate::{aside, names, origin, pods, volumes};
 
@@ -82,6 +85,22 @@ pub(crate) fn cluster_secret(
     if !order.members.is_empty() || !order.passwords.is_empty() {
         plan.writes.push(Write::ClusterSecret(order));
     }
+}
+
+/// Says so if the cluster's Secret has a keyring or a ledger that cannot be read. It is not taken for none: that would replace
+/// the only copy of keys and passwords, and lock every account.
+pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
+    fn is_bad<T: DeserializeOwned>(secret: &Secret, key: &str) -> bool {
+        entry(secret, key).is_some_and(|text| serde_json::from_slice::<T>(text).is_err())
+    }
+    let secret = secret?;
+    let key = is_bad::<Keyring>(secret, Keyring::ENTRY).then_some(Keyring::ENTRY);
+    let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY))?;
+    let name = secret.name_any();
+    let message = format!(
+        "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to have it made anew"
+    );
+    Some(stuck("SecretUnreadable", message))
 }
 
 /// Whether a member's pod still runs an image that has no such credential.

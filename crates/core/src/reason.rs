@@ -80,6 +80,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
         "MoveRefused",
         "NameTaken",
         "SecretMissing",
+        "SecretUnreadable",
         "SettingsNotApplied",
         "TlsChanging",
         "UpdateRefused",

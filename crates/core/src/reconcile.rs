@@ -64,7 +64,9 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     objects::common(snapshot, wanted, &groups, &next, &mut plan);
     volumes::keep(snapshot, wanted, &next, &mut plan);
     let mut encryption = Plan::default();
-    let has_keys = tls::advance(snapshot, wanted, &next, &mut encryption);
+    let unreadable = objects::unreadable(snapshot.objects.secret.as_deref());
+    let has_keys = unreadable.is_none() && tls::advance(snapshot, wanted, &next, &mut encryption);
+    plan.activities.extend(unreadable);
     if snapshot.objects.secret.is_some() && has_keys {
         // Pods mount the Secret; they follow when it exists.
         for (group, next) in groups.iter().zip(&next) {

@@ -103,6 +103,9 @@ pub struct AppliedAccounts {
     pub digests: BTreeMap<String, String>,
     /// Those of them that are not as wanted, and why.
     pub refused: BTreeMap<String, String>,
+    /// Why the call failed as a whole; then nothing is known of any account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Whether a name needs quotes in no engine: a lower case letter, then at most 39 of them, digits and `_`.

@@ -137,4 +137,8 @@ fn passwords_outlast_the_memory_of_a_node_and_never_lie_on_the_volume() {
     member.show(&with_doors(&member, 4, "first", i64::MAX, &["bad"]));
     told(&member, 1);
     assert!(!member.path("run/db/secrets/account.good/a").exists());
+    // A call that fails as a whole has neither done nor refused anything.
+    member.behave("account", "exit 31");
+    told(&member, 0);
+    assert!(member.status().config.accounts.unwrap().error.is_some());
 }

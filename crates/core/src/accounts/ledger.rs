@@ -31,12 +31,12 @@ pub(super) struct Entry {
     pub(super) next: Option<Password>,
     /// One that clients may still use.
     pub(super) previous: Option<Password>,
-    /// Since when `current` is.
+    /// Since when the binding is seen to have `current`: no overlap ends before.
     pub(super) since: Option<Timestamp>,
     /// The request that the newest password was made for.
     pub(super) request_id: Option<String>,
     pub(super) drop: bool,
-    /// The digest that members have confirmed last.
+    /// The digest and the cluster's UID, once members have confirmed the entry as it is.
     pub(super) confirmed: Option<String>,
 }
 

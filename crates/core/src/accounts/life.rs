@@ -16,10 +16,10 @@ use crate::snapshot::Snapshot;
 /// Accounts of one Database. Every member is told of all at once, and the operator keeps them in memory.
 const MOST: usize = 100;
 
-/// Moves an account's entry on. Answers what its condition says: that all is well, or why not.
+/// Moves an account's entry on; `is_bound`: its binding is as the entry says. Answers what its condition says: that all is well, or why not.
 pub(super) fn advance(
     facts: &Facts<'_>,
-    account: &Account,
+    (account, is_bound): (&Account, bool),
     ledger: &mut Ledger,
     due: &mut Option<Timestamp>,
 ) -> Result<String, Refusal> {
@@ -40,9 +40,14 @@ pub(super) fn advance(
     }
     entry.account = account.name_any();
     entry.grants.clone_from(&account.spec.grants);
-    let since = entry.since.unwrap_or(facts.now);
+    if is_bound && entry.since.is_none() {
+        entry.since = Timestamp::from_second(facts.now.as_second()).ok();
+    }
+    let since = entry.since;
     let mut is_due = |time| {
-        let at = after(since, time);
+        let Some(at) = since.map(|since| after(since, time)) else {
+            return false;
+        };
         if at > facts.now {
             *due = Some(due.map_or(at, |known| known.min(at)));
         }
@@ -66,10 +71,9 @@ pub(super) fn advance(
         entry.request_id.clone_from(&schedule.request_id);
     }
     confirmed(snapshot, &username, entry)?;
-    entry.confirmed = Some(entry.digest());
     if entry.next.is_some() {
         entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
-        entry.since = Timestamp::from_second(facts.now.as_second()).ok();
+        entry.since = None;
     }
     let until = entry
         .previous
@@ -156,8 +160,14 @@ fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedul
 
 /// Whether the engine has the entry as it is: by the word of a member that takes writes, and of all others that run. One that is
 /// away is told when it is back; that it has to be told again after a start or a failover takes nothing back.
-fn confirmed(snapshot: &Snapshot, username: &str, entry: &Entry) -> Result<(), Refusal> {
+fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(), Refusal> {
     let digest = entry.digest();
+    // A restore in place brings another cluster, which was told nothing.
+    let mark = format!(
+        "{digest} {}",
+        origin::cluster_uid(&snapshot.database).map_or("", |it| it)
+    );
+    entry.confirmed.take_if(|known| *known != mark);
     let heard = snapshot
         .agents
         .iter()
@@ -177,14 +187,23 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &Entry) -> Result<(), R
             };
             return Err(refuse(reason, format!("{member} says: {why}")));
         }
-        late = late.or(applied.is_none().then_some(member));
+        let error = status
+            .config
+            .accounts
+            .as_ref()
+            .and_then(|it| it.error.as_ref());
+        late = late.or(applied.is_none().then_some((member, error)));
         is_written |= applied.is_some_and(|it| it.writable);
     }
     let why = match late {
-        _ if entry.confirmed.as_ref() == Some(&digest) => return Ok(()),
-        None if is_written => return Ok(()),
+        _ if entry.confirmed.is_some() => return Ok(()),
+        None if is_written => {
+            entry.confirmed = Some(mark);
+            return Ok(());
+        }
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
-        Some(member) => format!("{member} has not confirmed it yet"),
+        Some((member, Some(error))) => format!("{member} fails: {error}"),
+        Some((member, None)) => format!("{member} has not confirmed it yet"),
         None => "no member takes writes".to_owned(),
     };
     Err(refuse(

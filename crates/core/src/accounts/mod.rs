@@ -21,7 +21,7 @@ use crate::plan::{Target, Write};
 use crate::reason::{Refusal, refuse, truncate};
 use crate::snapshot::{Snapshot, named};
 use crate::wanted::Wanted;
-use crate::{gates, names};
+use crate::{gates, names, objects};
 use ledger::Entry;
 pub use ledger::Ledger;
 
@@ -60,6 +60,9 @@ pub fn step(facts: &Facts<'_>) -> Step {
         .snapshot
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
+    if objects::unreadable(secret).is_some() {
+        return Step::default();
+    }
     let stored = Ledger::of(secret);
     let (mut step, mut ledger) = (Step::default(), stored.clone());
     ledger.0.retain(|username, entry| {
@@ -83,7 +86,6 @@ pub fn step(facts: &Facts<'_>) -> Step {
                 .extend((is_held == is_deleted).then(|| with_finalizer(account, !is_deleted)));
             continue;
         }
-        let outcome = life::advance(facts, account, &mut ledger, &mut step.due);
         let entry = own(&stored);
         let binding = entry
             .as_ref()
@@ -92,6 +94,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
         let write = binding.as_ref().and_then(|it| keep(facts, it));
         let is_bound = binding.is_some() && write.is_none();
         step.writes.extend(write);
+        let outcome = life::advance(facts, (account, is_bound), &mut ledger, &mut step.due);
         // The news of the ledger's write brings the next look.
         if own(&ledger) == entry {
             step.statuses

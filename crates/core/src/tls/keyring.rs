@@ -30,6 +30,8 @@ pub struct Keyring {
     pub server: Pair,
     /// What that was made for.
     pub issued: Terms,
+    /// What members were told last, for a Database that has lost its status or takes the volumes back.
+    pub stage: Stage,
 }
 
 /// An authority.
@@ -79,6 +81,8 @@ pub enum Step {
     Switch,
     /// The one before is trusted no more.
     Retire,
+    /// Only the stage is another.
+    Note,
 }
 
 /// A step, with what it takes but randomness.
@@ -92,6 +96,8 @@ pub struct Order {
     pub terms: Terms,
     /// `spec.tls.rotation.requestId`.
     pub request_id: Option<String>,
+    /// The stage in status.
+    pub stage: Stage,
 }
 
 /// Who makes keys.
@@ -119,6 +125,7 @@ impl Order {
             Ok(Keyring {
                 server: issuer.certificate(&authority.root, &self.terms)?,
                 issued: self.terms.clone(),
+                stage: self.stage,
                 authority,
                 next,
                 previous,
@@ -134,6 +141,10 @@ impl Order {
             }),
             (Step::Retire, _) => Ok(Keyring {
                 previous: None,
+                ..old
+            }),
+            (Step::Note, _) => Ok(Keyring {
+                stage: self.stage,
                 ..old
             }),
             (Step::Switch, Some(next)) => signed(next, None, Some(old.authority)),

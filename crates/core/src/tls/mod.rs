@@ -6,7 +6,7 @@ mod keyring;
 
 use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
 use backlot_standard::request::MemberState;
-use backlot_standard::tls::{AppliedTls, Stage};
+use backlot_standard::tls::{AUTHORITIES, AppliedTls, Stage};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -15,7 +15,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::working;
 pub use crate::rotation::Schedule;
 use crate::rotation::after;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Snapshot, entry};
 use crate::wanted::Wanted;
 use crate::{cluster, names};
 pub use keyring::{Authority, Issuer, Keyring, Order, Pair, Step, Terms};
@@ -80,6 +80,13 @@ fn reports<'a>(
     members.filter_map(report).collect()
 }
 
+fn all_images_have_it(snapshot: &Snapshot, groups: &[GroupStatus]) -> bool {
+    let revisions = groups.iter().flat_map(|group| &group.revisions);
+    revisions
+        .filter_map(|it| snapshot.images.get(&it.image))
+        .all(|it| it.manifest.tls.is_some())
+}
+
 /// Plans stage and keys. Answers whether members can be told anything: not while they are to have keys that are not there.
 pub(crate) fn advance(
     snapshot: &Snapshot,
@@ -106,12 +113,16 @@ pub(crate) fn advance(
     let is_founded = groups.iter().any(|group| group.founded);
     let stage = match &keyring {
         _ if !is_founded => goal(tls.mode),
-        Some(_) => next_stage(tls.stage, goal(tls.mode), is_confirmed),
-        None => tls.stage,
+        // An update to the first image with TLS can be taken back until it is over.
+        Some(_) if all_images_have_it(snapshot, groups) => {
+            next_stage(tls.stage, goal(tls.mode), is_confirmed)
+        }
+        _ => tls.stage,
     };
     let is_needless = keyring.is_none() && stage == Stage::Disabled;
-    let applied =
-        is_needless || stage == tls.stage && (is_confirmed || before.is_some_and(|it| it.applied));
+    let applied = is_needless
+        || stage == tls.stage
+            && (is_confirmed || before.map_or(stage == Stage::Disabled, |it| it.applied));
     let digest = keyring.as_ref().map(|it| it.view(stage).digest);
     let has_files = |it: &AppliedTls| Some(&it.digest) == digest.as_ref();
     let mut heard = reports.iter().filter_map(|(_, said)| *said).peekable();
@@ -137,19 +148,35 @@ pub(crate) fn advance(
         ));
     }
     let is_told = keyring.is_some() || is_needless;
-    if stage != Stage::Disabled || tls.mode != TlsMode::Disabled {
+    let binding = snapshot
+        .objects
+        .binding
+        .as_ref()
+        .and_then(|it| entry(it, AUTHORITIES));
+    let is_bound = !tls.is_bound()
+        || binding
+            == keyring
+                .as_ref()
+                .map(Keyring::roots)
+                .as_ref()
+                .map(String::as_bytes);
+    let tls = &WantedTls {
+        stage,
+        ..tls.clone()
+    };
+    if keyring.is_some() || tls.mode != TlsMode::Disabled || stage != Stage::Disabled {
         keep_keys(
             snapshot,
             (wanted, tls),
             keyring,
-            lacks(&has_files).is_none(),
+            is_bound && lacks(&has_files).is_none(),
             plan,
         );
     }
     is_told
 }
 
-/// What a keyring needs next, and when. `is_taken`: every member works with it as it is.
+/// What a keyring needs next, and when. `is_taken`: every member works with it as it is, and the binding has it.
 fn next_step(
     keyring: &Keyring,
     tls: &WantedTls,
@@ -157,6 +184,9 @@ fn next_step(
     is_taken: bool,
 ) -> (Timestamp, Step) {
     let (issued, authority, now) = (&keyring.issued, &keyring.authority, terms.since);
+    if keyring.stage != tls.stage {
+        return (now, Step::Note);
+    }
     let fits = issued.names == terms.names && issued.duration == terms.duration;
     let renewal = if fits {
         after(issued.since, issued.duration / 3 * 2)
@@ -232,6 +262,7 @@ fn keep_keys(
             keyring,
             terms,
             request_id,
+            stage: tls.stage,
         }),
     });
 }
@@ -266,6 +297,17 @@ pub(crate) fn verdict(
         }
         _ => String::new(),
     };
+    if let Some(end) = status
+        .not_after
+        .as_ref()
+        .filter(|end| end.0 <= snapshot.now)
+    {
+        let message = format!(
+            "the certificate ended at {}, and clients refuse it. It is renewed unless the Database is paused or stopped",
+            end.0
+        );
+        return (false, "CertificateExpired", message);
+    }
     match status.mode {
         mode if !status.applied || status.stage != goal(mode) => {
             (false, "TlsChanging", format!("TLS becomes {mode:?}"))

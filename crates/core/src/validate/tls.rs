@@ -49,12 +49,16 @@ pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
     let mut recorded = draft.founding.iter().flat_map(|it| &it.groups);
     let is_founded = recorded.any(|it| it.founded)
         || status.iter().flat_map(|it| &it.groups).any(|it| it.founded);
-    let is_clear = is_founded && Keyring::of(draft.snapshot.objects.secret.as_deref()).is_none();
     let status = status.and_then(|it| it.tls.as_ref());
-    let default = if is_clear {
-        TlsMode::Disabled
-    } else {
-        TlsMode::Required
+    let noted = || Keyring::of(draft.snapshot.objects.secret.as_deref()).map(|it| it.stage);
+    let told = status
+        .map(|it| it.stage)
+        .or_else(noted)
+        .or(is_founded.then_some(Stage::Disabled));
+    let default = match told {
+        None | Some(Stage::Required) => TlsMode::Required,
+        Some(Stage::Preferred) => TlsMode::Optional,
+        Some(Stage::Allowed | Stage::Disabled) => TlsMode::Disabled,
     };
     let mode = draft
         .spec
@@ -62,12 +66,7 @@ pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
         .mode
         .or(status.map(|it| it.mode))
         .unwrap_or(default);
-    let first = if is_clear {
-        Stage::Disabled
-    } else {
-        goal(mode)
-    };
-    let stage = status.map_or(first, |it| it.stage);
+    let stage = told.unwrap_or(goal(mode));
     Some(WantedTls {
         mode,
         stage,

@@ -18,6 +18,8 @@ struct Scene {
     accounts: Vec<Shared<Account>>,
     bindings: Vec<Secret>,
     passwords: Cell<u32>,
+    /// Whether writes of bindings fail.
+    is_frozen: bool,
 }
 
 impl Scene {
@@ -28,6 +30,7 @@ impl Scene {
             world,
             accounts: vec![],
             bindings: vec![],
+            is_frozen: false,
             passwords: Cell::new(0),
         }
     }
@@ -85,7 +88,9 @@ impl Scene {
             },
         });
         match (
-            step.writes.first(),
+            step.writes
+                .iter()
+                .find(|it| !self.is_frozen || matches!(it, Write::Patch { .. })),
             step.finalizers.iter().chain(&step.statuses).next(),
         ) {
             (Some(Write::Create(object) | Write::Apply(object)), _) => {
@@ -102,7 +107,7 @@ impl Scene {
     }
 
     fn settle(&mut self) {
-        for _ in 0..16 {
+        for _ in 0..20 {
             self.act();
             self.world.step();
             for binding in &self.bindings {
@@ -281,4 +286,19 @@ fn a_user_is_dropped_only_for_a_deletion_and_locked_in_any_case() {
     // The Database's own deletion does not wait for it.
     scene.world.database.metadata.deletion_timestamp = Some(scene.world.now.into());
     assert!(scene.act() && scene.accounts.is_empty());
+}
+
+#[test]
+fn the_overlap_begins_when_the_binding_has_the_new_password() {
+    let mut scene = Scene::new();
+    scene.apply("shop", &json!({}));
+    let first = scene.login("shop");
+    scene.is_frozen = true;
+    scene.apply("shop", &json!({"rotation": {"requestId": "1"}}));
+    scene.world.now += SignedDuration::from_hours(48);
+    scene.settle();
+    assert!(scene.ready("shop").starts_with("False BindingPending"));
+    scene.is_frozen = false;
+    scene.settle();
+    assert!(scene.works(&first) && scene.login("shop") != first);
 }

@@ -412,7 +412,13 @@ fn obstacles_come_before_work_and_messages_are_cut() {
         .collect();
     assert_eq!(
         reasons,
-        ["Ready", "Leaving", "LeaveFailed", "LeaderWritable", "NotOffered"]
+        [
+            "Ready",
+            "Leaving",
+            "LeaveFailed",
+            "LeaderWritable",
+            "NotOffered"
+        ]
     );
     let longest = status
         .conditions

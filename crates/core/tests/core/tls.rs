@@ -166,3 +166,66 @@ fn times_that_cannot_work_are_refused_by_name() {
             .contains("spec.tls.rotation.every: must be longer than rotation.overlap")
     );
 }
+
+#[test]
+fn who_takes_the_volumes_back_finds_the_mode_as_it_was() {
+    for mode in ["Optional", "Disabled"] {
+        let mut world = ready(&json!({}));
+        world.edit(json!({"tls": {"mode": mode}}));
+        world.settle();
+        world.recreate(json!({"members": 3}));
+        world.settle();
+        assert!(
+            world
+                .condition("Encrypted")
+                .starts_with(&format!("False Tls{mode}"))
+        );
+    }
+}
+
+#[test]
+fn the_first_image_with_tls_can_be_taken_back_until_all_run_it() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.publish(Shape::Quorum.with_doors());
+    world.edit(json!({"tls": {"mode": "Required"}}));
+    (0..4).for_each(|_| drop(world.step()));
+    let mut forward = world.clone();
+    forward.settle();
+    assert!(forward.condition("Encrypted").starts_with("True"));
+    world.publish(Shape::Quorum.image());
+    world.edit(json!({"tls": null}));
+    world.settle();
+    assert!(world.refusals().is_empty() && world.condition("Ready").starts_with("True"));
+}
+
+#[test]
+fn a_certificate_that_ends_in_a_pause_is_told_and_keys_that_cannot_be_read_are_not_replaced() {
+    let mut world = ready(&json!({}));
+    world.edit(json!({"paused": true}));
+    world.now += SignedDuration::from_hours(24 * 90);
+    world.settle();
+    assert!(
+        world
+            .condition("Encrypted")
+            .starts_with("False CertificateExpired")
+    );
+    world.edit(json!({"paused": false}));
+    world.settle();
+    assert!(world.condition("Encrypted").starts_with("True"));
+    let entries = world
+        .objects
+        .secret
+        .as_mut()
+        .unwrap()
+        .data
+        .as_mut()
+        .unwrap();
+    entries.get_mut(Keyring::ENTRY).unwrap().0.pop();
+    let plan = world.settle();
+    assert!(
+        plan.view.is_none()
+            && world
+                .condition("Ready")
+                .starts_with("False SecretUnreadable")
+    );
+}

@@ -3,15 +3,21 @@
 set -eu
 umask 077
 . /db/lib/sdk.sh
-# Time-outs that users set are for their own sessions.
-export PGCONNECT_TIMEOUT=2 PGOPTIONS="-c lock_timeout=0 -c idle_session_timeout=0 \
+# Time-outs and libraries that users set are for their own sessions.
+USERS='-c idle_session_timeout=0 -c local_preload_libraries='
+export PGCONNECT_TIMEOUT=2 PGOPTIONS="-c lock_timeout=0 $USERS \
 -c statement_timeout=$((DB_DEADLINE_SECONDS * 1000 - 500))"
 
 # sql [-v NAME=VALUE…]: runs standard input. What comes from elsewhere gets into it as variables.
 sql() { psql -XAtq -v ON_ERROR_STOP=1 "$@"; }
 
 # After a mask: dead rows have the values still, and statistics quote them, also of an empty table.
+# No mask reaches the databases of accounts, so the copy does without them.
 forget_values() {
+  sql << 'SQL' || return
+select format('alter database %I is_template false', datname), format('drop database %I', datname)
+  from pg_database where shobj_description(datdba, 'pg_authid') = 'backlot account' \gexec
+SQL
   sql -d app -c 'set role none; set search_path = pg_catalog' -c 'vacuum full' \
     -c 'delete from pg_statistic; delete from pg_statistic_ext_data' -c analyze
 }

@@ -134,7 +134,8 @@ accounts() {
         else if (sub(/^Read:keys:/, "%R~", $i) || sub(/^Write:keys:/, "%RW~", $i) ||
           sub(/^Write:channels:/, "\\&", $i)) rules = rules " " $i
       print user "resetchannels" rules all " +@all -@admin -@dangerous +info -function -memory" \
-        " -pubsub -randomkey -scan -client|tracking -script|debug -script|flush -script|kill" }'
+        " -pubsub -randomkey -scan -client|tracking -script|debug -script|flush -script|kill" \
+        (rules ~ /%RW~/ ? "" : " -@scripting") }'
   done
 }
 

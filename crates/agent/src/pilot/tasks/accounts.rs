@@ -84,21 +84,25 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
         pilot.update_session(|session| session.accounts = None);
         return true;
     }
-    let output = outcome.output::<AccountOutput>();
-    let why = |username: &String| {
-        let why = output
-            .as_ref()
-            .map_or_else(Some, |it| it.refused.get(username))?;
+    let told = |why: &str| -> String {
         let why = secrets::redact(why, &pilot.settings.paths.secrets());
-        Some((username.clone(), why.chars().take(LONGEST).collect()))
+        why.chars().take(LONGEST).collect()
     };
-    let applied = AppliedAccounts {
-        refused: wanted.digests.keys().filter_map(why).collect(),
-        ..wanted.clone()
+    let applied = match outcome.output::<AccountOutput>() {
+        Ok(output) => {
+            let why = |name: &String| Some((name.clone(), told(output.refused.get(name)?)));
+            let refused = wanted.digests.keys().filter_map(why).collect();
+            AppliedAccounts {
+                refused,
+                ..wanted.clone()
+            }
+        }
+        Err(error) => AppliedAccounts {
+            error: Some(told(&error)),
+            ..AppliedAccounts::default()
+        },
     };
-    // Without accounts, too, a call that failed is repeated: it locks those that are gone.
-    let applied = Some(applied).filter(|it| output.is_ok() || !it.refused.is_empty());
-    let is_done = applied.as_ref() == Some(wanted);
-    pilot.update_session(|session| session.accounts = applied);
+    let is_done = applied == *wanted;
+    pilot.update_session(|session| session.accounts = Some(applied));
     is_done
 }

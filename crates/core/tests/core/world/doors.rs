@@ -104,6 +104,7 @@ impl World {
             let (view, files) = (self.volume(name).view.clone().unwrap(), self.unsealed(name));
             let accounts = view.accounts.iter();
             let accounts = AppliedAccounts {
+                error: None,
                 writable: self.report(name).role.unwrap().writable,
                 digests: accounts
                     .clone()

@@ -1,7 +1,8 @@
 -- The account :name gets :access to :database, by a role that all with this grant are members of.
 select :'access' || ':database:' || :'database' as share,
-  case :'access' when 'Read' then 'select' else 'select, insert, update, delete' end as tables,
-  case :'access' when 'Read' then 'select' else 'select, usage' end as sequences,
+  case :'access' when 'Read' then 'connect' else 'connect, temporary' end as entry,
+  case :'access' when 'Read' then 'select' else 'select, insert, update, delete, truncate' end
+  as tables, case :'access' when 'Read' then 'select' else 'all' end as sequences,
   coalesce(min(pg_get_userbyid(datdba)), '') as owner,
   case count(*) when 0 then 'there is no database ' || :'database' || ' for applications' else ''
   end as why from pg_database where datname = :'database' and oid >= 16384 \gset
@@ -13,14 +14,17 @@ select format('create role %I', :'share') where to_regrole(quote_ident(:'share')
 select not exists (select from pg_default_acl, aclexplode(defaclacl) where
   pg_get_userbyid(defaclrole) = :'owner' and pg_get_userbyid(grantee) = :'share') as is_new \gset
 \if :is_new
-select format('grant usage on schema %I to %I', nspname, :'share'),
-    format('grant %s on all tables in schema %I to %I', :'tables', nspname, :'share'),
-    format('grant %s on all sequences in schema %I to %I', :'sequences', nspname, :'share')
+select format('grant usage on schema %I to %I', nspname, :'share')
   from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema' \gexec
+-- Not what is the superuser's own.
+select format('grant %s %s to %I', case relkind when 'S' then :'sequences' || ' on sequence'
+    else :'tables' || ' on table' end, pg_class.oid::regclass, :'share')
+  from pg_class join pg_roles on pg_roles.oid = relowner
+  where relkind in ('r', 'p', 'v', 'm', 'f', 'S') and relpersistence <> 't' and not rolsuper \gexec
 alter default privileges for role :"owner" grant usage on schemas to :"share";
 alter default privileges for role :"owner" grant :tables on tables to :"share";
 alter default privileges for role :"owner" grant :sequences on sequences to :"share";
 \endif
-grant connect on database :"database" to :"share";
+grant :entry on database :"database" to :"share";
 grant :"share" to :"name";
 commit;
