@@ -32,7 +32,7 @@ networkPolicy:
   # Who reads /metrics, as `from` of a NetworkPolicy, for example:
   #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
   metricsFrom: []
-# A PrometheusRule with alerts on backups; it needs the CRDs of the Prometheus operator.
+# A PrometheusRule with alerts on writes, certificates and backups; it needs the CRDs of the Prometheus operator.
 alerts:
   enabled: false
   # What your Prometheus selects rules by.

@@ -62,6 +62,10 @@ pub struct Metrics {
     pub unprotected: Family<OwnLabels, Gauge>,
     /// Unix seconds of `status.backup` of each Database, by field.
     pub backup_times: Family<OwnLabels, Gauge>,
+    /// Databases in which nobody can write, by reason.
+    pub unavailable: Family<OwnLabels, Gauge>,
+    /// Unix seconds at which the certificate of each Database ends, with its mode.
+    pub certificate_ends: Family<OwnLabels, Gauge>,
     /// Passes by kind and outcome.
     pub passes: Family<PassLabels, Counter>,
     /// Requests to the Kubernetes API.
@@ -82,6 +86,8 @@ impl Default for Metrics {
             protection: Family::default(),
             unprotected: Family::default(),
             backup_times: Family::default(),
+            unavailable: Family::default(),
+            certificate_ends: Family::default(),
             passes: Family::default(),
             requests: Family::default(),
             pass_seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
@@ -99,16 +105,9 @@ impl Default for Metrics {
             "Databases by the reason of their Protected condition; all is well with BackedUp",
             metrics.protection.clone(),
         );
-        registry.register(
-            "database_unprotected",
-            "1 for each Database whose Protected condition is false",
-            metrics.unprotected.clone(),
-        );
-        registry.register(
-            "database_backup_timestamp_seconds",
-            "The times in status.backup of each Database, by field",
-            metrics.backup_times.clone(),
-        );
+        for (name, help, family) in metrics.of_each_database() {
+            registry.register(name, help, family.clone());
+        }
         registry.register(
             "passes",
             "Passes by kind and outcome",
@@ -142,6 +141,32 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    /// What is told of single Databases: name, help, and the numbers.
+    pub fn of_each_database(&self) -> [(&'static str, &'static str, &Family<OwnLabels, Gauge>); 4] {
+        [
+            (
+                "database_unprotected",
+                "1 for each Database whose Protected condition is false",
+                &self.unprotected,
+            ),
+            (
+                "database_backup_timestamp_seconds",
+                "The times in status.backup of each Database, by field",
+                &self.backup_times,
+            ),
+            (
+                "database_unavailable",
+                "1 for each Database whose Available condition is false",
+                &self.unavailable,
+            ),
+            (
+                "database_certificate_expiration_timestamp_seconds",
+                "When the certificate ends that a Database serves",
+                &self.certificate_ends,
+            ),
+        ]
+    }
+
     /// Counts a request to the Kubernetes API.
     pub fn count_request<B>(&self, request: &http::Request<B>) {
         let watch = deadline::is_watch(request);

@@ -14,7 +14,7 @@ use backlot_kubeio::leadership::Leadership;
 use kube::ResourceExt as _;
 
 use crate::caches::Caches;
-use crate::metrics::{DatabaseLabels, Metrics, ProtectionLabels};
+use crate::metrics::{DatabaseLabels, Metrics, OwnLabels, ProtectionLabels};
 
 /// What the server tells about.
 #[derive(Clone)]
@@ -69,19 +69,57 @@ fn text(metrics: &Metrics, databases: &[Arc<Database>]) -> String {
     let _one = ONE.lock();
     metrics.databases.clear();
     metrics.protection.clear();
-    metrics.unprotected.clear();
-    metrics.backup_times.clear();
+    for (_, _, family) in metrics.of_each_database() {
+        family.clear();
+    }
     for database in databases {
         metrics.databases.get_or_create(&labels(database)).inc();
         count_protection(metrics, database);
+        count_service(metrics, database);
     }
     metrics.text()
 }
 
+fn own(database: &Database, label: &'static str, value: &str) -> OwnLabels {
+    let name = format!(
+        "{}/{}",
+        database.namespace().unwrap_or_default(),
+        database.name_any()
+    );
+    [("database", name), (label, value.to_owned())]
+}
+
+/// Whether clients are served, and for how long yet. One that is stopped or being deleted is missed by nobody.
+fn count_service(metrics: &Metrics, database: &Database) {
+    let is_wanted = !database.spec.stopped && database.metadata.deletion_timestamp.is_none();
+    let Some(status) = database.status.as_ref().filter(|_| is_wanted) else {
+        return;
+    };
+    let is_founded = status.groups.iter().any(|group| group.founded);
+    let mut conditions = status.conditions.iter();
+    if let Some(it) =
+        conditions.find(|it| it.type_ == "Available" && it.status == "False" && is_founded)
+    {
+        metrics
+            .unavailable
+            .get_or_create(&own(database, "reason", &it.reason))
+            .set(1);
+    }
+    if let Some((mode, end)) = status
+        .tls
+        .as_ref()
+        .and_then(|it| Some((it.mode, it.not_after.as_ref()?)))
+    {
+        let labels = own(database, "mode", &format!("{mode:?}"));
+        metrics
+            .certificate_ends
+            .get_or_create(&labels)
+            .set(end.0.as_second());
+    }
+}
+
 fn count_protection(metrics: &Metrics, database: &Database) {
-    let (namespace, name) = (database.namespace(), database.name_any());
-    let name = format!("{}/{name}", namespace.unwrap_or_default());
-    let own = |label, value: &str| [("database", name.clone()), (label, value.to_owned())];
+    let own = |label, value: &str| own(database, label, value);
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     let protected = conditions
         .clone()
@@ -144,7 +182,10 @@ mod tests {
         let time = "2026-01-01T00:00:00Z";
         let database = json!({
             "metadata": {"namespace": "shop", "name": "orders"}, "spec": {"class": "acme"},
-            "status": {"backup": {"lastBackup": time}, "conditions": [
+            "status": {"backup": {"lastBackup": time},
+                "tls": {"mode": "Required", "stage": "Required", "applied": true, "notAfter": time},
+                "groups": [{"component": "data", "shard": 0, "founded": true, "epoch": 0, "members": []}], "conditions": [
+                {"type": "Available", "status": "False", "reason": "NoQuorum", "message": "", "lastTransitionTime": time},
                 {"type": "Protected", "status": "False", "reason": "LogBehind", "message": "", "lastTransitionTime": time},
             ]},
         });
@@ -154,6 +195,8 @@ mod tests {
             &[Arc::new(serde_json::from_value(database).unwrap())],
         );
         for line in [
+            r#"backlot_database_unavailable{database="shop/orders",reason="NoQuorum"} 1"#,
+            r#"backlot_database_certificate_expiration_timestamp_seconds{database="shop/orders",mode="Required"} 1767225600"#,
             r#"backlot_database_unprotected{database="shop/orders",reason="LogBehind"} 1"#,
             r#"backlot_database_backup_timestamp_seconds{database="shop/orders",field="lastBackup"} 1767225600"#,
         ] {

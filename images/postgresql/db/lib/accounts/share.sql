@@ -5,7 +5,8 @@ select :'access' || ':database:' || :'database' as share,
   as tables, case :'access' when 'Read' then 'select' else 'all' end as sequences,
   coalesce(min(pg_get_userbyid(datdba)), '') as owner,
   case count(*) when 0 then 'there is no database ' || :'database' || ' for applications' else ''
-  end as why from pg_database where datname = :'database' and oid >= 16384 \gset
+  end as why from pg_database where datname = :'database'
+  and datname not in ('postgres', 'template0', 'template1') \gset
 \ir refuse.sql
 \connect :"database"
 begin;
