@@ -67,13 +67,17 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     let unreadable = objects::unreadable(snapshot.objects.secret.as_deref());
     let has_keys = unreadable.is_none() && tls::advance(snapshot, wanted, &next, &mut encryption);
     plan.activities.extend(unreadable);
-    if snapshot.objects.secret.is_some() && has_keys {
+    // Members that have joined start by the view on their volumes.
+    let is_founded = next.iter().any(|group| group.founded);
+    if snapshot.objects.secret.is_some() && (has_keys || is_founded) {
         // Pods mount the Secret; they follow when it exists.
         for (group, next) in groups.iter().zip(&next) {
             objects::members(group, next, &mut plan);
         }
         objects::strays(snapshot, wanted, &next, &mut plan);
-        change::advance(&groups, &mut next, &mut plan);
+        if has_keys {
+            change::advance(&groups, &mut next, &mut plan);
+        }
     }
     plan.activities
         .extend(volumes::nearly_full(snapshot, &next));

@@ -185,7 +185,13 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             } else {
                 "EngineRefuses"
             };
-            return Err(refuse(reason, format!("{member} says: {why}")));
+            let waits = entry.current.is_some() && entry.next.is_some() && !entry.drop;
+            let more = if waits {
+                ". The old password holds until that is mended"
+            } else {
+                ""
+            };
+            return Err(refuse(reason, format!("{member} says: {why}{more}")));
         }
         let error = status
             .config

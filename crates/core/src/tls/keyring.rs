@@ -23,6 +23,9 @@ pub struct Keyring {
     /// Who is announced to sign next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Authority>,
+    /// Since when members and the binding were seen to trust that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted_since: Option<Timestamp>,
     /// Who signed what some member may still serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Authority>,
@@ -77,6 +80,8 @@ pub enum Step {
     Issue,
     /// A new authority, to be trusted.
     Announce,
+    /// All have it: the overlap begins.
+    Trust,
     /// That one signs.
     Switch,
     /// The one before is trusted no more.
@@ -121,11 +126,14 @@ impl Order {
                 request_id: self.request_id.clone(),
             })
         };
-        let signed = |authority: Authority, next, previous| {
+        let signed = |authority: Authority, next: Option<Authority>, previous| {
             Ok(Keyring {
                 server: issuer.certificate(&authority.root, &self.terms)?,
                 issued: self.terms.clone(),
                 stage: self.stage,
+                trusted_since: next
+                    .as_ref()
+                    .and(self.keyring.as_ref().and_then(|it| it.trusted_since)),
                 authority,
                 next,
                 previous,
@@ -145,6 +153,10 @@ impl Order {
             }),
             (Step::Note, _) => Ok(Keyring {
                 stage: self.stage,
+                ..old
+            }),
+            (Step::Trust, _) => Ok(Keyring {
+                trusted_since: Some(self.terms.since),
                 ..old
             }),
             (Step::Switch, Some(next)) => signed(next, None, Some(old.authority)),

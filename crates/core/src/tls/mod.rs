@@ -194,9 +194,10 @@ fn next_step(
         now
     };
     let rotation = match (&keyring.next, &keyring.previous) {
-        (Some(next), _) => {
-            is_taken.then(|| (after(next.since, tls.rotation.overlap), Step::Switch))
-        }
+        (Some(_), _) => is_taken.then(|| match keyring.trusted_since {
+            Some(since) => (after(since, tls.rotation.overlap), Step::Switch),
+            None => (now, Step::Trust),
+        }),
         (None, Some(_)) => is_taken.then_some((now, Step::Retire)),
         (None, None) if tls.rotation.is_asked(authority.request_id.as_ref()) => {
             Some((now, Step::Announce))
@@ -284,12 +285,11 @@ pub(crate) fn verdict(
         return (false, "TlsChanging", "members were not told yet".to_owned());
     };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
-    let rotation = match keyring.map(|it| (it.next, it.previous)) {
-        Some((Some(next), _)) => {
-            let at = after(next.since, tls.rotation.overlap);
-            format!(
-                "; bindings have a new authority, which signs from {at} on, once every member trusts it"
-            )
+    let rotation = match keyring.map(|it| (it.next.map(|_| it.trusted_since), it.previous)) {
+        Some((Some(None), _)) => "; members and bindings are told of another authority".to_owned(),
+        Some((Some(Some(since)), _)) => {
+            let at = after(since, tls.rotation.overlap);
+            format!("; bindings have a new authority, which signs from {at} on")
         }
         Some((None, Some(_))) => {
             "; the old authority is trusted until every member serves the new certificate"

@@ -229,3 +229,14 @@ fn a_certificate_that_ends_in_a_pause_is_told_and_keys_that_cannot_be_read_are_n
                 .starts_with("False SecretUnreadable")
     );
 }
+
+#[test]
+fn the_overlap_begins_when_all_have_the_new_authority() {
+    let mut world = ready(&json!({}));
+    let old = keyring(&world).authority;
+    world.edit(json!({"tls": {"rotation": {"requestId": "1", "overlap": "1h"}}}));
+    world.until("it is announced", |it| keyring(it).next.is_some());
+    world.now += SignedDuration::from_hours(2);
+    world.settle();
+    assert_eq!(keyring(&world).authority, old);
+}

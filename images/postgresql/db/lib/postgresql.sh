@@ -12,12 +12,11 @@ export PGCONNECT_TIMEOUT=2 PGOPTIONS="-c lock_timeout=0 $USERS \
 sql() { psql -XAtq -v ON_ERROR_STOP=1 "$@"; }
 
 # After a mask: dead rows have the values still, and statistics quote them, also of an empty table.
-# No mask reaches the databases of accounts, so the copy does without them.
+# No mask reaches other databases than `app`, so the copy does without them.
+OTHERS="from pg_database where datname not in ('app', 'postgres', 'template0', 'template1')"
 forget_values() {
-  sql << 'SQL' || return
-select format('alter database %I is_template false', datname), format('drop database %I', datname)
-  from pg_database where shobj_description(datdba, 'pg_authid') = 'backlot account' \gexec
-SQL
+  echo "select format('alter database %I is_template false', datname),
+    format('drop database %I', datname) $OTHERS \\gexec" | sql || return
   sql -d app -c 'set role none; set search_path = pg_catalog' -c 'vacuum full' \
     -c 'delete from pg_statistic; delete from pg_statistic_ext_data' -c analyze
 }

@@ -78,6 +78,14 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
     let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, Reason::Config);
     call.params
         .insert("writable".to_owned(), wanted.writable.into());
+    let generation = pilot
+        .state
+        .borrow()
+        .view
+        .as_ref()
+        .map(|held| held.view.generation);
+    call.params
+        .insert("generation".to_owned(), generation.into());
     let outcome = pilot.call(&call).await;
     if outcome.is_cancelled() || run() != before {
         // What it has done, and by which view, is not known.

@@ -7,6 +7,5 @@ select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
   = any (:'logins') and relation = 'pg_authid'::regclass and mode <> 'AccessShareLock' \g /dev/null
 select format('alter role %I nologin password null', rolname) from pg_roles
   where oid = any (:'gone') and rolcanlogin and not pg_is_in_recovery() \gexec
-select count(*) = 0 from pg_roles where oid = any (:'gone') and rolcanlogin;
 select pg_terminate_backend(pid, 1000) from pg_stat_activity where client_addr is not null
   and (usesysid = any (:'gone') or usename is null and usesysid > 0) \g /dev/null

@@ -4,9 +4,9 @@ select :'access' || ':database:' || :'database' as share,
   case :'access' when 'Read' then 'select' else 'select, insert, update, delete, truncate' end
   as tables, case :'access' when 'Read' then 'select' else 'all' end as sequences,
   coalesce(min(pg_get_userbyid(datdba)), '') as owner,
-  case count(*) when 0 then 'there is no database ' || :'database' || ' for applications' else ''
-  end as why from pg_database where datname = :'database'
-  and datname not in ('postgres', 'template0', 'template1') \gset
+  case when count(*) = 0 then 'there is no database ' || :'database'
+    when bool_or(rolsuper) then 'the database ' || :'database' || ' is a superuser''s' else '' end
+  as why from pg_database join pg_roles on pg_roles.oid = datdba where datname = :'database' \gset
 \ir refuse.sql
 \connect :"database"
 begin;
