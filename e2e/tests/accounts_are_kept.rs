@@ -29,18 +29,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         let (knocker, looker) = (Knocker::new(&writer)?, Knocker::new(&reader)?);
         ensure!(looker.once("/bindings/db").is_err(), "a reader writes");
 
-        knocker.keep()?;
-        knocker.unharmed("a new password", || {
-            let rotation = json!({"spec": {"rotation": {"requestId": "1", "overlap": "20s"}}});
-            scene.kubectl.patch("account", "writer", &rotation)?;
-            says(&writer, "writer", "has a new password")?;
-            knocker
-                .once("/tmp/kept")
-                .context("the old password does not overlap")?;
-            knocker.refresh()?;
-            says(&writer, "writer", "can connect")
-        })?;
-        ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
+        rotate(&writer, &knocker)?;
 
         load.order("restart", &[])?;
         writer.write(31, 40)?;
@@ -125,4 +114,21 @@ fn says(database: &Database, name: &str, words: &str) -> Result<()> {
         Ok(Some(()))
     });
     wait.with_context(|| database.story())
+}
+
+/// The old password works for the overlap, and no longer.
+fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
+    knocker.keep()?;
+    knocker.unharmed("a new password", || {
+        let rotation = json!({"spec": {"rotation": {"requestId": "1", "overlap": "20s"}}});
+        writer.kubectl.patch("account", "writer", &rotation)?;
+        says(writer, "writer", "has a new password")?;
+        knocker
+            .once("/tmp/kept")
+            .context("the old password does not overlap")?;
+        knocker.refresh()?;
+        says(writer, "writer", "can connect")
+    })?;
+    ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
+    Ok(())
 }

@@ -9,7 +9,6 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use backlot_core::tls::Keyring;
 use backlot_standard::tls::AUTHORITIES;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::Value;
@@ -213,18 +212,23 @@ impl Kit {
     /// Values of all generated secrets.
     pub fn secret_values(&self) -> Vec<(String, String)> {
         let secrets: Vec<Secret> = self.world.server.list(NAMESPACE);
-        let keyring = secrets.iter().find_map(|secret| Keyring::of(Some(secret)));
-        // The second line has what is private; the first is mostly the same in all keys.
-        let key = keyring.and_then(|it| Some(it.server.key.lines().nth(2)?.to_owned()));
         let entries = secrets
             .into_iter()
             .flat_map(|secret| secret.data.unwrap_or_default());
         entries
             .filter_map(|(key, value)| {
                 let name = key.strip_prefix("secret.")?.to_owned();
-                Some((name, String::from_utf8(value.0).ok()?))
+                // Of the key for TLS a line that is in no other key.
+                let record: Value = serde_json::from_slice(&value.0).unwrap_or_default();
+                let line = record["server"]["key"]
+                    .as_str()
+                    .and_then(|it| it.lines().nth(2));
+                Some((
+                    name,
+                    line.map(str::to_owned)
+                        .or(String::from_utf8(value.0).ok())?,
+                ))
             })
-            .chain(key.map(|line| ("the key for TLS".to_owned(), line)))
             .collect()
     }
 }

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 /// The first time of a schedule after `then`, or why there is none.
 pub(crate) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, String> {
-    if !matches!(schedule.split_whitespace().count(), 1 | 5) {
+    if !schedule.starts_with('@') && schedule.split_whitespace().count() != 5 {
         return Err("five fields are needed".to_owned());
     }
     let cron = schedule

@@ -2,7 +2,7 @@
 //!
 //! [`snapshot`] → [`validate`] → [`reconcile`] → [`status`]; [`plan`] holds the types of what is to be
 //! done, [`preview`] tells beforehand what an edit will do, [`build`] makes the objects, [`routes`] the
-//! endpoints, [`class`] looks after images, [`protection`] after backups, [`tls`] after certificates, [`accounts`] after users. Invariant: no IO, no async runtime, no clock, no
+//! endpoints, [`class`] looks after images, [`protection`] after backups, [`keyring`] after certificates, [`accounts`] after users. Invariant: no IO, no async runtime, no clock, no
 //! randomness, no environment; `now` is an argument. The same functions serve the operator and
 //! its tests.
 
@@ -11,6 +11,8 @@ pub mod acts;
 pub mod build;
 pub mod class;
 pub mod homes;
+pub mod keyring;
+pub mod ledger;
 pub mod names;
 pub mod plan;
 pub mod pods;
@@ -21,7 +23,6 @@ pub mod reconcile;
 pub mod routes;
 pub mod snapshot;
 pub mod status;
-pub mod tls;
 pub mod validate;
 pub mod view;
 pub mod wanted;
@@ -42,4 +43,5 @@ mod reason;
 mod revision;
 mod rotation;
 pub mod stopping;
+mod tls;
 mod volumes;

@@ -12,14 +12,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::accounts::Ledger;
 use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
+use crate::keyring::Keyring;
+use crate::ledger::Ledger;
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
-use crate::tls::Keyring;
 use crate::wanted::{Wanted, WantedComponent};
 use crate::{aside, names, origin, pods, volumes};
 

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::build::{self, Object, SecretOrder};
+use crate::keyring;
 pub use crate::reason::{Activity, ActivityKind, stuck, working};
 use crate::snapshot::{Question, Snapshot};
-use crate::tls;
 
 /// What one reconcile does. Carried out in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -75,7 +75,7 @@ pub enum Write {
         /// The Secret.
         target: Target,
         /// What is to be done.
-        order: Box<tls::Order>,
+        order: Box<keyring::Order>,
     },
     /// Give the cluster's Secret to a new cluster.
     Succession(Succession),

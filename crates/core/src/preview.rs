@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::database::{GroupStatus, MemberRecord};
+use backlot_api::database::{GroupStatus, MemberRecord, TlsMode};
 use backlot_standard::changes::{PointOfNoReturn, line};
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
@@ -328,23 +328,23 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
             text(wanted.storage_class.as_ref()),
         ),
         differ("durability", level(before), level(wanted)),
-        tls(before)
-            .zip(tls(wanted))
-            .and_then(|(from, to)| differ("TLS", from, to)),
+        differ("TLS", tls(before), tls(wanted)),
         differ("growth", growth(before), growth(wanted)),
     ];
     others.into_iter().flatten().for_each(note);
     all
 }
 
-fn tls(wanted: &Wanted) -> Option<String> {
-    let tls = wanted.tls.as_ref()?;
+fn tls(wanted: &Wanted) -> String {
+    let Some(tls) = &wanted.tls else {
+        return format!("{:?}", TlsMode::Disabled);
+    };
     let request = tls
         .rotation
         .request_id
         .iter()
         .flat_map(|it| [", authority ", it]);
-    Some(format!("{:?}{}", tls.mode, request.collect::<String>()))
+    format!("{:?}{}", tls.mode, request.collect::<String>())
 }
 
 fn growth(wanted: &Wanted) -> String {

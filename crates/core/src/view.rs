@@ -8,9 +8,9 @@ use backlot_standard::sealed::Sealed;
 use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
-use crate::accounts::Ledger;
+use crate::keyring::Keyring;
+use crate::ledger::Ledger;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
-use crate::tls::Keyring;
 use crate::wanted::Wanted;
 use crate::{names, origin, protection};
 

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
-use backlot_api::database::{AccessMode, ChangePolicy, DeletionPolicy, Placement};
+use backlot_api::database::{AccessMode, ChangePolicy, DeletionPolicy, Placement, TlsMode};
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest};
+use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
+use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::founding_record::FoundingRecord;
 use crate::reason::Activity;
-use crate::tls::WantedTls;
+pub use crate::rotation::Schedule;
 
 /// What is wanted, checked.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,6 +88,27 @@ pub struct WantedComponent {
     pub shrinks_volumes: bool,
     /// Settings.
     pub config: BTreeMap<String, String>,
+}
+
+/// What is wanted of TLS, checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedTls {
+    /// Where it goes.
+    pub mode: TlsMode,
+    /// What members were told last.
+    pub stage: Stage,
+    /// How long a certificate holds.
+    pub duration: SignedDuration,
+    /// When the authority is replaced.
+    pub rotation: Schedule,
+}
+
+impl WantedTls {
+    /// Whether bindings have clients use it: only while every member takes it.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.stage == Stage::Required
+            || self.stage == Stage::Preferred && self.mode != TlsMode::Disabled
+    }
 }
 
 /// How volumes grow by themselves.

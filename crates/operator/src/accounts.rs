@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::{Account, Shared};
-use backlot_core::accounts::{self, Facts, Ledger, Step};
+use backlot_core::accounts::{self, Facts, Step};
+use backlot_core::ledger::Ledger;
 use backlot_core::{names, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;

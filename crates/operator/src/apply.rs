@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use backlot_api::{Database, FIELD_MANAGER, labels};
 use backlot_core::build::{self, Kind, Object, SecretOrder};
+use backlot_core::keyring::Keyring;
 use backlot_core::plan::{Activity, Succession, Target, Write, stuck};
 use backlot_core::snapshot::{annotation, belongs_to};
-use backlot_core::tls::Keyring;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::item::Item;
 use base64::Engine as _;

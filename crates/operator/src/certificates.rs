@@ -1,8 +1,8 @@
-//! Makes the keys and certificates of engines; which and when is decided in `backlot_core::tls`.
+//! Makes the keys and certificates of engines; which and when is decided in `backlot-core`.
 //!
 //! They are ECDSA P-256, which every client takes, and have an authority of their own: that of agents (`pki`) is not for clients.
 
-use backlot_core::tls::{Issuer, Pair, Terms};
+use backlot_core::keyring::{Issuer, Pair, Terms};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,

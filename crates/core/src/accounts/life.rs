@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::Facts;
-use super::ledger::{Entry, Ledger, Password};
+use crate::ledger::{Entry, Ledger, Password};
 use crate::origin;
 use crate::reason::{Refusal, refuse};
 use crate::rotation::{Schedule, after};
@@ -43,6 +43,34 @@ pub(super) fn advance(
     if is_bound && entry.since.is_none() {
         entry.since = Timestamp::from_second(facts.now.as_second()).ok();
     }
+    rotate(facts, &schedule, entry, due);
+    let is_asked = schedule.is_asked(entry.request_id.as_ref());
+    confirmed(snapshot, &username, entry)?;
+    if entry.next.is_some() {
+        entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
+        entry.since = None;
+    }
+    let until = entry
+        .previous
+        .as_ref()
+        .and(entry.since)
+        .map(|since| after(since, schedule.overlap));
+    match until {
+        Some(until) if is_asked => Err(refuse(
+            "RotationWaits",
+            format!(
+                "the password before holds until {until}, and there are two at most. Shorten spec.rotation.overlap to go on"
+            ),
+        )),
+        Some(until) => Ok(format!(
+            "{username} has a new password; the one before holds until {until}"
+        )),
+        None => Ok(format!("{username} can connect")),
+    }
+}
+
+/// Ends an overlap that is over, and makes a password when one is due.
+fn rotate(facts: &Facts<'_>, schedule: &Schedule, entry: &mut Entry, due: &mut Option<Timestamp>) {
     let since = entry.since;
     let mut is_due = |time| {
         let Some(at) = since.map(|since| after(since, time)) else {
@@ -69,28 +97,6 @@ pub(super) fn advance(
             value: (facts.password)(),
         });
         entry.request_id.clone_from(&schedule.request_id);
-    }
-    confirmed(snapshot, &username, entry)?;
-    if entry.next.is_some() {
-        entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
-        entry.since = None;
-    }
-    let until = entry
-        .previous
-        .as_ref()
-        .and(entry.since)
-        .map(|since| after(since, schedule.overlap));
-    match until {
-        Some(until) if is_asked => Err(refuse(
-            "RotationWaits",
-            format!(
-                "the password before holds until {until}, and there are two at most. Shorten spec.rotation.overlap to go on"
-            ),
-        )),
-        Some(until) => Ok(format!(
-            "{username} has a new password; the one before holds until {until}"
-        )),
-        None => Ok(format!("{username} can connect")),
     }
 }
 

@@ -3,7 +3,6 @@
 //! Invariants: bindings and conditions are made only from a ledger that is stored; a user is dropped only for an Account that
 //! is being deleted, and one whose Account has vanished is locked; an Account that is refused holds up no other.
 
-mod ledger;
 mod life;
 
 use backlot_api::database::BindingReference;
@@ -17,13 +16,12 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::build::{self, Kind, Login, Object};
+use crate::ledger::{Entry, Ledger};
 use crate::plan::{Target, Write};
 use crate::reason::{Refusal, refuse, truncate};
 use crate::snapshot::{Snapshot, named};
 use crate::wanted::Wanted;
 use crate::{gates, names, objects};
-use ledger::Entry;
-pub use ledger::Ledger;
 
 /// What decisions about the accounts of one Database may use.
 pub struct Facts<'a> {

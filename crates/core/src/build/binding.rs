@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::{Kind, Object, meta};
 use crate::build::secret::password_key;
+use crate::keyring::Keyring;
 use crate::names;
 use crate::snapshot::entry;
-use crate::tls::{Keyring, WantedTls};
-use crate::wanted::Wanted;
+use crate::wanted::{Wanted, WantedTls};
 
 /// Who connects by a binding.
 pub(crate) struct Login {

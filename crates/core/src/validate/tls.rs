@@ -6,8 +6,10 @@ use jiff::SignedDuration;
 
 use super::draft::Draft;
 use crate::calendar;
+use crate::keyring::Keyring;
 use crate::reason::{Refusal, refuse};
-use crate::tls::{Keyring, Schedule, WantedTls, goal};
+use crate::tls::goal;
+use crate::wanted::{Schedule, WantedTls};
 
 fn times(tls: &Tls) -> Result<(SignedDuration, Schedule), String> {
     let duration = calendar::duration(tls.duration.as_deref().unwrap_or("90d"), "1m", "825d");

@@ -10,6 +10,7 @@ use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::request::{Cluster, Intent, IntentRole, Reason, Request, VolumeHistory};
+use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, GroupView};
 use serde_json::{Map, Value};
@@ -140,9 +141,7 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
         config: settings,
         applied_config: situation.applied.cloned(),
         durability: view.durability,
-        tls: config::tls(view, situation.manifest)
-            .map(|it| it.stage)
-            .unwrap_or_default(),
+        tls: config::tls(view, situation.manifest).map_or(Stage::Disabled, |it| it.stage),
         accounts: view.accounts.clone(),
         reason: call.reason,
         params,

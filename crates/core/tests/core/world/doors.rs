@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
+use backlot_core::keyring::{Issuer, Keyring, Order, Pair, Terms};
 use backlot_core::snapshot::UsableImage;
-use backlot_core::tls::{Issuer, Keyring, Order, Pair, Terms};
 use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::sealed::Files;
 use backlot_standard::tls::Stage;

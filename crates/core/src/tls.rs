@@ -2,8 +2,6 @@
 //!
 //! Invariant: stages of two members are never further apart than those that work together.
 
-mod keyring;
-
 use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
 use backlot_standard::request::MemberState;
 use backlot_standard::tls::{AUTHORITIES, AppliedTls, Stage};
@@ -11,30 +9,16 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::build::Kind;
+use crate::keyring::{Keyring, Order, Step, Terms};
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::working;
-pub use crate::rotation::Schedule;
 use crate::rotation::after;
 use crate::snapshot::{Snapshot, entry};
-use crate::wanted::Wanted;
+use crate::wanted::{Wanted, WantedTls};
 use crate::{cluster, names};
-pub use keyring::{Authority, Issuer, Keyring, Order, Pair, Step, Terms};
 
 /// Half of the life of an authority.
 const AUTHORITY: SignedDuration = SignedDuration::from_hours(24 * 1825);
-
-/// What is wanted of TLS, checked.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedTls {
-    /// Where it goes.
-    pub mode: TlsMode,
-    /// What members were told last.
-    pub stage: Stage,
-    /// How long a certificate holds.
-    pub duration: SignedDuration,
-    /// When the authority is replaced.
-    pub rotation: Schedule,
-}
 
 /// The stage at which a mode is reached.
 pub(crate) fn goal(mode: TlsMode) -> Stage {
@@ -42,14 +26,6 @@ pub(crate) fn goal(mode: TlsMode) -> Stage {
         TlsMode::Required => Stage::Required,
         TlsMode::Optional => Stage::Preferred,
         TlsMode::Disabled => Stage::Disabled,
-    }
-}
-
-impl WantedTls {
-    /// Whether bindings have clients use it: only while every member takes it.
-    pub(crate) fn is_bound(&self) -> bool {
-        self.stage == Stage::Required
-            || self.stage == Stage::Preferred && self.mode != TlsMode::Disabled
     }
 }
 
@@ -96,11 +72,8 @@ pub(crate) fn advance(
 ) -> bool {
     let Some(tls) = &wanted.tls else { return true };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
-    let before = snapshot
-        .database
-        .status
-        .as_ref()
-        .and_then(|it| it.tls.as_ref());
+    let status = snapshot.database.status.as_ref();
+    let before = status.and_then(|it| it.tls.as_ref());
     let reports = reports(snapshot, groups);
     let lacks = |has: &dyn Fn(&AppliedTls) -> bool| {
         reports
@@ -148,32 +121,25 @@ pub(crate) fn advance(
         ));
     }
     let is_told = keyring.is_some() || is_needless;
-    let binding = snapshot
+    if !is_needless || tls.mode != TlsMode::Disabled {
+        let is_taken = lacks(&has_files).is_none() && is_bound(snapshot, tls, keyring.as_ref());
+        let tls = WantedTls {
+            stage,
+            ..tls.clone()
+        };
+        keep_keys(snapshot, (wanted, &tls), keyring, is_taken, plan);
+    }
+    is_told
+}
+
+/// Whether the binding has the keyring's authorities, if it is to.
+fn is_bound(snapshot: &Snapshot, tls: &WantedTls, keyring: Option<&Keyring>) -> bool {
+    let has = snapshot
         .objects
         .binding
         .as_ref()
         .and_then(|it| entry(it, AUTHORITIES));
-    let is_bound = !tls.is_bound()
-        || binding
-            == keyring
-                .as_ref()
-                .map(Keyring::roots)
-                .as_ref()
-                .map(String::as_bytes);
-    let tls = &WantedTls {
-        stage,
-        ..tls.clone()
-    };
-    if keyring.is_some() || tls.mode != TlsMode::Disabled || stage != Stage::Disabled {
-        keep_keys(
-            snapshot,
-            (wanted, tls),
-            keyring,
-            is_bound && lacks(&has_files).is_none(),
-            plan,
-        );
-    }
-    is_told
+    !tls.is_bound() || has == keyring.map(Keyring::roots).as_deref().map(str::as_bytes)
 }
 
 /// What a keyring needs next, and when. `is_taken`: every member works with it as it is, and the binding has it.

@@ -17,34 +17,34 @@ use crate::snapshot::entry;
 
 /// Entries by username.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger(pub(super) BTreeMap<String, Entry>);
+pub struct Ledger(pub(crate) BTreeMap<String, Entry>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// Name of the Account.
-    pub(super) account: String,
-    pub(super) grants: Vec<Grant>,
+    pub(crate) account: String,
+    pub(crate) grants: Vec<Grant>,
     /// The password of the binding.
-    pub(super) current: Option<Password>,
+    pub(crate) current: Option<Password>,
     /// One that the engine has not confirmed yet.
-    pub(super) next: Option<Password>,
+    pub(crate) next: Option<Password>,
     /// One that clients may still use.
-    pub(super) previous: Option<Password>,
+    pub(crate) previous: Option<Password>,
     /// Since when the binding is seen to have `current`: no overlap ends before.
-    pub(super) since: Option<Timestamp>,
+    pub(crate) since: Option<Timestamp>,
     /// The request that the newest password was made for.
-    pub(super) request_id: Option<String>,
-    pub(super) drop: bool,
+    pub(crate) request_id: Option<String>,
+    pub(crate) drop: bool,
     /// The digest and the cluster's UID, once members have confirmed the entry as it is.
-    pub(super) confirmed: Option<String>,
+    pub(crate) confirmed: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Password {
+pub(crate) struct Password {
     /// `a` or `b`.
-    pub(super) slot: char,
-    pub(super) value: String,
+    pub(crate) slot: char,
+    pub(crate) value: String,
 }
 
 impl Entry {
@@ -55,7 +55,7 @@ impl Entry {
             .collect()
     }
 
-    pub(super) fn digest(&self) -> String {
+    pub(crate) fn digest(&self) -> String {
         gates::hash(&json!([self.grants, self.passwords(), self.drop]))
     }
 }
