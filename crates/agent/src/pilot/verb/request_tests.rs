@@ -116,6 +116,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     ("FOUNDED", "true"),
     ("FOUNDING", "false"),
     ("DURABILITY", "Quorum"),
+    ("TLS", "Disabled"),
     ("SELF_ID", "m-0"),
     ("SELF_NUMERIC_ID", "1"),
     ("SELF_NAME", "m-0.m.ns.svc"),
