@@ -286,10 +286,11 @@ fn has_just(scene: &Scene, copy: &Database, last: u32) -> Result<String> {
 }
 
 fn binding(scene: &Scene, database: &str) -> Result<BTreeMap<String, String>> {
-    let template = r#"go-template={{range $key, $value := .data}}{{$key}}={{base64decode $value}}{{"\n"}}{{end}}"#;
+    let template = r#"go-template={{range $key, $value := .data}}{{$key}}={{base64decode $value}}{{"\t"}}{{end}}"#;
     let secret = format!("secret/{database}-binding");
-    let lines = scene.kubectl.run(&["get", &secret, "-o", template])?;
-    let entries = lines.lines().filter_map(|line| line.split_once('='));
+    let text = scene.kubectl.run(&["get", &secret, "-o", template])?;
+    // Not by lines: a certificate has many.
+    let entries = text.split('\t').filter_map(|entry| entry.split_once('='));
     Ok(entries
         .map(|(key, value)| (key.into(), value.into()))
         .collect())
