@@ -32,7 +32,25 @@ networkPolicy:
   # Who reads /metrics, as `from` of a NetworkPolicy, for example:
   #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
   metricsFrom: []
-# A PrometheusRule with alerts on writes, certificates and backups; it needs the CRDs of the Prometheus operator.
+# How Databases may be reached from outside (docs/exposure.md). What is taken away here is closed.
+exposure:
+  # Their names are NAME.NAMESPACE.DOMAIN; external-dns makes the records. Without a domain nothing is exposed.
+  domain: ""
+  # Of LoadBalancer, NodePort and PodAddress.
+  types: [LoadBalancer]
+  # external-dns before 0.22 reads external-dns.alpha.kubernetes.io/.
+  annotationPrefix: external-dns.kubernetes.io/
+  # For each Service of type LoadBalancer, such as what makes it an internal one in your cloud.
+  annotations: {}
+# Members serve their own metrics and their engine's with TLS, to who has the Secret backlot-monitor (docs/monitoring.md).
+# Their network policies then close the engines' own ports for metrics.
+metrics:
+  enabled: false
+  # PodMonitors for members and the operator; they need the CRDs of the Prometheus operator.
+  podMonitors: true
+  # What your Prometheus selects them by.
+  labels: {}
+# A PrometheusRule with alerts on writes, members, certificates and backups; it needs the CRDs of the Prometheus operator.
 alerts:
   enabled: false
   # What your Prometheus selects rules by.

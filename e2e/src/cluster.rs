@@ -21,7 +21,8 @@ pub const TYPES: &str = "BACKLOT_E2E_TYPES";
 pub struct Scene {
     /// kubectl in that namespace.
     pub kubectl: Kubectl,
-    cluster: String,
+    /// Name of the local cluster.
+    pub cluster: String,
 }
 
 /// Makes a namespace for a test; `None`, said aloud, when there is no cluster to test on.

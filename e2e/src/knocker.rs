@@ -36,21 +36,6 @@ impl<'a> Knocker<'a> {
             .run(&["exec", self.0.client_pod(), "--", "sh", "-c", script])
     }
 
-    /// Waits until the pod has the binding as it is now. The kubelet looks once a minute, or when the pod changes.
-    pub fn refresh(&self) -> Result<()> {
-        wait_for("the pod has its binding", Duration::from_mins(3), || {
-            let (kubectl, mark) = (&self.0.kubectl, format!("looked={}", now_milliseconds()?));
-            kubectl.run(&["annotate", "--overwrite", "pod", self.0.client_pod(), &mark])?;
-            let secret = kubectl
-                .get("secret", self.0.binding())?
-                .context("no binding")?;
-            let mounted = self.run("cd /bindings/db; for key in uri ca.crt; do cat $key 2>/dev/null | base64 -w 0; done")?;
-            let entries =
-                ["uri", "ca.crt"].map(|key| secret["data"][key].as_str().unwrap_or_default());
-            Ok((mounted.trim() == entries.concat()).then_some(()))
-        })
-    }
-
     /// Keeps a copy of the binding in `/tmp/kept`.
     pub fn keep(&self) -> Result<()> {
         self.run("rm -rf /tmp/kept; mkdir /tmp/kept; cp -L /bindings/db/* /tmp/kept")
@@ -90,5 +75,26 @@ impl<'a> Knocker<'a> {
         );
         ensure!(failed.is_empty(), "{what}: {failed:#?}");
         Ok(())
+    }
+}
+
+impl Database {
+    /// Waits until the application's pod has the binding as it is now. The kubelet looks once a minute, or when the pod changes.
+    pub fn refresh_binding(&self) -> Result<()> {
+        wait_for("the pod has its binding", Duration::from_mins(3), || {
+            let (kubectl, pod, mark) = (
+                &self.kubectl,
+                self.client_pod(),
+                format!("looked={}", now_milliseconds()?),
+            );
+            kubectl.run(&["annotate", "--overwrite", "pod", pod, &mark])?;
+            let secret = kubectl
+                .get("secret", self.binding())?
+                .context("no binding")?;
+            let script = "cd /bindings/db; for key in *; do echo $key $(base64 -w 0 $key); done";
+            let mounted = kubectl.run(&["exec", pod, "--", "sh", "-c", script])?;
+            let entries = mounted.lines().filter_map(|line| line.split_once(' '));
+            Ok((secret["data"] == entries.collect::<serde_json::Value>()).then_some(()))
+        })
     }
 }

@@ -8,5 +8,6 @@ pub mod faults;
 pub mod knocker;
 pub mod kubectl;
 pub mod load;
+pub mod outside;
 pub mod profile;
 pub mod store;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use backlot_standard::accounts::Grant;
+use backlot_standard::binding::Told;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::Manifest;
@@ -86,6 +87,10 @@ pub struct Offers {
     pub resize: Vec<Resource>,
     /// Its maintenance.
     pub tasks: Vec<Task>,
+    /// What it tells clients of its members.
+    pub discovery: Option<Told>,
+    /// Whether it has TLS, and restarts for a stage of it.
+    pub tls_restarts: Option<bool>,
 }
 
 /// A setting that is refused.
@@ -148,6 +153,8 @@ impl Profile {
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,
                 tasks: manifest.maintenance,
+                discovery: manifest.discovery.map(|it| it.by),
+                tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },
             ..profile
         })

@@ -52,7 +52,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         scene
             .kubectl
             .run(&["delete", "account", "reader", "--timeout=60s"])?;
-        knocker.refresh()?;
+        writer.refresh_binding()?;
         knocker.keep()?;
         wait_for("a write", LIMIT, || knocker.once("/tmp/kept").map(Some))?;
         scene
@@ -126,7 +126,7 @@ fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
         knocker
             .once("/tmp/kept")
             .context("the old password does not overlap")?;
-        knocker.refresh()?;
+        writer.refresh_binding()?;
         says(writer, "writer", "can connect")
     })?;
     ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");

@@ -24,7 +24,7 @@ fn tls_comes_and_changes_without_a_restart_or_a_failed_write() -> Result<()> {
         let edit = |tls: Value| {
             database.edit(&json!({"tls": tls}))?;
             database.wait_ready(load.members)?;
-            knocker.refresh()
+            database.refresh_binding()
         };
         knocker.unharmed("Optional", || edit(json!({"mode": "Optional"})))?;
         knocker.once("/bindings/db clear")?;
@@ -37,7 +37,7 @@ fn tls_comes_and_changes_without_a_restart_or_a_failed_write() -> Result<()> {
         knocker.unharmed("another authority", || {
             edit(json!({"rotation": {"requestId": "1", "overlap": "20s"}}))?;
             says(database, "a new authority")?;
-            knocker.refresh()?;
+            database.refresh_binding()?;
             says(database, "refused$")
         })?;
         ensure!(

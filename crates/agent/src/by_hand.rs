@@ -154,6 +154,7 @@ fn make_request(
             .memory_limit
             .max(session.as_ref().map_or(0, |it| it.raised_memory)),
         applied: session.as_ref().map(|session| &session.applied),
+        started: session.as_ref().map(|session| session.listeners.stage),
     };
     let call = Call {
         verb,

@@ -6,10 +6,11 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use backlot_standard::layout::env;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use serde_json::{Map, Value};
 
@@ -17,6 +18,20 @@ use serde_json::{Map, Value};
 pub const ATOMIC_BYTES: usize = 4096;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
+/// By the pod template; in the process around a verb, by that verb's environment.
+static WHO: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
+    let fields = [
+        ("database", [env::DATABASE, "DB_CLUSTER_NAME"]),
+        ("member", [env::MEMBER, "DB_SELF_ID"]),
+    ];
+    let read = |(field, variables): (&str, [&str; 2])| {
+        let value = variables
+            .into_iter()
+            .find_map(|name| std::env::var(name).ok())?;
+        Some((field.to_owned(), value.into()))
+    };
+    fields.into_iter().filter_map(read).collect()
+});
 static OWN: OnceLock<Option<File>> = OnceLock::new();
 
 /// How much a line matters.
@@ -46,11 +61,12 @@ pub fn event(level: Level, message: &str, fields: &[(&str, &dyn std::fmt::Displa
     emit(&line("agent", record));
 }
 
-/// Formats a line: time and source first, then the given fields.
+/// Formats a line: time, source, database and member first, then the given fields.
 pub fn line(source: &str, fields: Map<String, Value>) -> String {
     let mut record = Map::new();
     record.insert("time".into(), timestamp().into());
     record.insert("source".into(), source.into());
+    record.extend(WHO.iter().cloned());
     record.extend(fields);
     let mut text = Value::Object(record).to_string();
     text.push('\n');

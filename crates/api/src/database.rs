@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
 pub use crate::changes::{Approval, ChangePolicy, HeldPlan, Window};
+pub use crate::exposure::{Exposure, ExposureType};
 pub use crate::group::{
     Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
@@ -91,6 +92,9 @@ pub struct DatabaseSpec {
     /// TLS of clients and members.
     #[serde(default, skip_serializing_if = "Tls::is_absent")]
     pub tls: Tls,
+    /// How clients outside Kubernetes get in; they do not when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<Exposure>,
     /// Where members may run.
     #[serde(default)]
     #[x_kube(validation = Rule::new("has(self.zoneLabel) == has(oldSelf.zoneLabel) && \
@@ -277,6 +281,9 @@ pub struct DatabaseStatus {
     /// How far members are with TLS, where the type has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
+    /// Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external_address: Option<String>,
     /// What can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<ProtectionStatus>,

@@ -35,6 +35,8 @@ pub const SET_ASIDE: &str = "backlot.dev/set-aside";
 pub const RETAINED: &str = "backlot.dev/retained";
 /// On an EndpointSlice: lineage and epoch of the route, `<lineage>.<epoch>`; only ever raised.
 pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
+/// Annotation of a Service that is exposed: the keys of the others that Backlot has set, with commas.
+pub const EXPOSED: &str = "backlot.dev/exposed";
 /// Finalizer of Databases with `deletionPolicy: Delete`.
 pub const FINALIZER: &str = "backlot.dev/delete-volumes";
 /// On an inspection pod: the image it looks at.

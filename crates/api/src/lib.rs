@@ -22,6 +22,7 @@ pub mod database_class;
     reason = "each printer column has a type and a path"
 )]
 pub mod database_image;
+mod exposure;
 mod group;
 pub mod job;
 pub mod labels;

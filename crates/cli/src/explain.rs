@@ -1,7 +1,7 @@
 //! `backlot explain`: the settings of a type, from its manifest.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_api::{DatabaseClass, DatabaseImage};
+use backlot_api::{DatabaseClass, DatabaseImage, Shared};
 use backlot_core::class::image_name_of;
 use backlot_core::preview::point_of_no_return;
 use backlot_core::quantity::show_bytes;
@@ -14,51 +14,68 @@ use serde_json::json;
 
 use crate::table::{Output, table, word};
 
-/// Arguments of `backlot explain`.
+/// A type, as people name it.
 #[derive(Args, Debug)]
-pub struct Question {
+pub struct Class {
     /// Name of the DatabaseClass.
     class: String,
-    /// Only settings with this in their name.
-    part: Option<String>,
     /// Version of the class; its default when absent.
     #[arg(long)]
     version: Option<String>,
+}
+
+impl Class {
+    /// The manifest of its image.
+    pub async fn manifest(&self, client: Client) -> Result<Shared<Manifest>> {
+        let classes = Api::<DatabaseClass>::all(client.clone())
+            .list(&ListParams::default())
+            .await?;
+        let class = classes
+            .iter()
+            .find(|it| it.name_any() == self.class)
+            .with_context(|| {
+                let names: Vec<_> = classes.iter().map(ResourceExt::name_any).collect();
+                format!(
+                    "there is no class {}; there are: {}",
+                    self.class,
+                    names.join(", ")
+                )
+            })?;
+        let offered: Vec<_> = class.spec.versions.iter().map(|it| &*it.version).collect();
+        let version = self
+            .version
+            .as_deref()
+            .or(class.spec.default_version().map(|it| &*it.version));
+        let mut inspected = class.status.iter().flat_map(|status| &status.versions);
+        let image = inspected
+            .find(|it| Some(&*it.version) == version)
+            .and_then(image_name_of);
+        let image = image.with_context(|| {
+        let (name, offered) = (&self.class, offered.join(", "));
+        format!("--version: {name} has {offered}; kubectl get databaseclass {name} says which can be used")
+    })?;
+        Ok(Api::<DatabaseImage>::all(client)
+            .get(&image)
+            .await?
+            .spec
+            .manifest)
+    }
+}
+
+/// Arguments of `backlot explain`.
+#[derive(Args, Debug)]
+pub struct Question {
+    #[command(flatten)]
+    class: Class,
+    /// Only settings with this in their name.
+    part: Option<String>,
     #[command(flatten)]
     output: Output,
 }
 
 /// Prints them.
 pub async fn print(client: Client, question: Question) -> Result<()> {
-    let classes = Api::<DatabaseClass>::all(client.clone())
-        .list(&ListParams::default())
-        .await?;
-    let class = classes
-        .iter()
-        .find(|it| it.name_any() == question.class)
-        .with_context(|| {
-            let names: Vec<_> = classes.iter().map(ResourceExt::name_any).collect();
-            format!(
-                "there is no class {}; there are: {}",
-                question.class,
-                names.join(", ")
-            )
-        })?;
-    let offered: Vec<_> = class.spec.versions.iter().map(|it| &*it.version).collect();
-    let version = question
-        .version
-        .as_deref()
-        .or(class.spec.default_version().map(|it| &*it.version));
-    let mut inspected = class.status.iter().flat_map(|status| &status.versions);
-    let image = inspected
-        .find(|it| Some(&*it.version) == version)
-        .and_then(image_name_of);
-    let image = image.with_context(|| {
-        let (name, offered) = (&question.class, offered.join(", "));
-        format!("--version: {name} has {offered}; kubectl get databaseclass {name} says which can be used")
-    })?;
-    let image = Api::<DatabaseImage>::all(client).get(&image).await?;
-    let manifest = &image.spec.manifest;
+    let manifest = &question.class.manifest(client).await?;
     let mut settings = manifest.config.clone();
     if let Some(part) = &question.part {
         settings.retain(|key, _| key.contains(part));

@@ -6,6 +6,7 @@ mod backups;
 mod cluster;
 mod conform;
 mod connect;
+mod dashboard;
 mod explain;
 mod kubectl;
 mod look;
@@ -82,6 +83,8 @@ enum Command {
     },
     /// List the settings of a type: values, defaults, and whether members restart for them.
     Explain(On<explain::Question>),
+    /// Print a Grafana dashboard for the Databases of a type.
+    Dashboard(On<explain::Class>),
     /// Wait until a Database is as its spec says: ready with nothing in progress, or stopped.
     Wait(On<Named>),
     /// Give every member a new pod, one at a time.
@@ -212,6 +215,7 @@ fn main() -> ExitCode {
         Command::Rebuild { on, member } => on.operate(json!({"rebuild": {"member": member}})),
         Command::Maintain { on, task } => on.operate(json!({"maintain": {"task": task}})),
         Command::Explain(on) => on.run(explain::print),
+        Command::Dashboard(on) => on.run(dashboard::print),
         Command::Wait(on) => on.run(acts::wait),
         Command::Restart(on) => on.operate(json!({"restart": {}})),
         Command::Switchover { on, to } => on.operate(json!({"switchover": {"to": to}})),

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::{self, Recorded};
 use backlot_core::names;
+use backlot_core::snapshot::ExposurePolicy;
 use backlot_core::snapshot::{Answers, Objects, Observed, OperatorFacts, Snapshot};
 use backlot_core::validate;
 use clap::Args;
@@ -295,6 +297,15 @@ async fn observe(
         // What only the operator's own settings refuse is not foreseen.
         operator: OperatorFacts {
             control_plane: true,
+            exposure: ExposurePolicy {
+                domain: "invalid".to_owned(),
+                types: vec![
+                    ExposureType::LoadBalancer,
+                    ExposureType::NodePort,
+                    ExposureType::PodAddress,
+                ],
+                ..ExposurePolicy::default()
+            },
             ..OperatorFacts::default()
         },
     })

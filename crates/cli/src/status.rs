@@ -63,6 +63,9 @@ fn text(seen: &Seen, wide: bool) -> String {
     if status.observed_generation < database.metadata.generation {
         text += "The last edit was not looked at yet; what follows is of before.\n";
     }
+    if let Some(address) = &status.external_address {
+        let _ = writeln!(text, "From outside: {address}");
+    }
     let rows = status.groups.iter().flat_map(|group| {
         let members = group.members.iter().enumerate();
         members.map(|(index, member)| row(seen, group, member, index == 0, status.leader.as_ref()))

@@ -34,6 +34,7 @@ mod change;
 mod cluster;
 mod course;
 mod deletion;
+mod exposure;
 mod founding_record;
 mod gates;
 mod groups;

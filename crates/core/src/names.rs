@@ -133,6 +133,11 @@ pub fn service_dns(service: &str, namespace: &str, cluster_domain: &str) -> Stri
     format!("{service}.{namespace}.svc.{cluster_domain}")
 }
 
+/// DNS name of a Database outside Kubernetes. Nobody chooses it, so nobody can take that of another.
+pub fn external(database: &str, namespace: &str, domain: &str) -> String {
+    format!("{database}.{namespace}.{domain}")
+}
+
 /// DNS names in the certificate of a Database's engines. The first stands for every member.
 pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
     let mut names = vec![dns("*", database, namespace, cluster_domain)];

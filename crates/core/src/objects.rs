@@ -21,7 +21,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, names, origin, pods, volumes};
+use crate::{aside, exposure, names, origin, pods, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
 /// deletes it, never made anew over live data.
@@ -133,8 +133,8 @@ pub(crate) fn common(
 ) {
     let objects = &snapshot.objects;
     let is_open = !origin::is_closed(&snapshot.database, &wanted.manifest);
-    let mut wants = build::services(wanted, is_open);
-    wants.push(build::network_policy(wanted, &snapshot.operator));
+    exposure::services(snapshot, wanted, next, plan);
+    let mut wants = vec![build::network_policy(wanted, &snapshot.operator)];
     for (group, next) in groups.iter().zip(next) {
         wants.push(build::budget(
             wanted,
@@ -142,28 +142,26 @@ pub(crate) fn common(
             least_available(group, next),
         ));
     }
-    let members = build::bound_members(wanted, next);
-    if let Some(secret) = objects.secret.as_ref().filter(|_| is_open) {
-        let domain = &snapshot.operator.cluster_domain;
-        wants.extend(build::binding(wanted, &members, secret, domain));
+    let addresses = exposure::addresses(snapshot, wanted, next).filter(|_| is_open);
+    if let (Some(secret), Some((inside, outside))) = (&objects.secret, addresses) {
+        wants.extend(build::binding(wanted, &inside, outside.as_ref(), secret));
     }
     for object in wants {
         let live: Option<Value> = match object.kind {
-            Kind::Service => live(&objects.services, &object.name),
             Kind::Budget => live(&objects.budgets, &object.name),
             Kind::Policy => live(&objects.policies, &object.name),
             Kind::Secret => objects
                 .binding
                 .as_ref()
                 .and_then(|secret| serde_json::to_value(secret).ok()),
-            Kind::Pod | Kind::Claim | Kind::Volume | Kind::Slice | Kind::Database => None,
+            _ => None,
         };
         let Some(live) = live else {
             plan.writes.push(Write::Create(object));
             continue;
         };
         let object = match object.kind {
-            Kind::Secret => build::without_leftovers(object, wanted),
+            Kind::Secret => build::without_leftovers(object, wanted, &live),
             _ => object,
         };
         if !build::covers(&live, &object.body) {

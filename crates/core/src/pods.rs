@@ -122,3 +122,18 @@ pub(crate) fn unschedulable(pod: &Pod) -> Option<String> {
     })?;
     Some(condition.message.clone().unwrap_or_default())
 }
+
+/// Whether the kubelet says that it is ready.
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+/// Its address, while it runs: one that is gone or has ended may have left it to a stranger.
+pub(crate) fn address(pod: &Pod) -> Option<&str> {
+    let runs = pod.metadata.deletion_timestamp.is_none() && !has_ended(pod);
+    pod.status.as_ref()?.pod_ip.as_deref().filter(|_| runs)
+}

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::database::{GroupStatus, MemberRecord, TlsMode};
+use backlot_api::database::{ExposureType, GroupStatus, MemberRecord, TlsMode};
 use backlot_standard::changes::{PointOfNoReturn, line};
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
@@ -212,12 +212,16 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
     let durability = before.is_some_and(|it| it.durability != wanted.durability)
         && !wanted.has(Verb::Reconfigure)
         && !wanted.members_elect();
+    let listeners = before
+        .map(|it| restarts_for_listeners(group, it))
+        .unwrap_or_default();
     let mut all: Vec<_> = members.iter().collect();
     change::in_turn(group, &mut all, &members.iter().flat_map(pending).collect());
     let mut steps = vec![];
     for member in all {
         let mut keys: Vec<_> = pending(member).into_keys().cloned().collect();
         keys.extend(durability.then(|| "durability".to_owned()));
+        keys.extend(listeners.clone());
         let is_resize = keys.is_empty() && change::is_resizable(group, member);
         let why = [change::differences_of(group, member), keys].concat();
         if !why.is_empty() {
@@ -235,6 +239,27 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
     }
     steps.sort_by_key(|step| step.action);
     steps
+}
+
+/// What of TLS and exposure the engine takes only at a start.
+fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
+    let (wanted, manifest) = (group.wanted, &group.wanted.manifest);
+    let from = before.tls.as_ref().map(|it| it.stage).unwrap_or_default();
+    let restarts = manifest.tls.as_ref().zip(wanted.tls.as_ref());
+    let tls = match restarts.map_or(0, |(offer, to)| {
+        offer.restarts_between(from, crate::tls::goal(to.mode))
+    }) {
+        0 => None,
+        1 => Some("tls".to_owned()),
+        times => Some(format!("tls ({times} times)")),
+    };
+    let on_nodes = |it: &Wanted| Some(it.exposure.as_ref()?.kind == ExposureType::NodePort);
+    let advertises = manifest.advertised_port().is_some()
+        && group.record.component == manifest.bound_component();
+    let moves = advertises && wanted.exposure.is_some() && on_nodes(before) != on_nodes(wanted);
+    tls.into_iter()
+        .chain(moves.then(|| "exposure".to_owned()))
+        .collect()
 }
 
 fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<String>) -> Step {
@@ -329,6 +354,7 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
         ),
         differ("durability", level(before), level(wanted)),
         differ("TLS", tls(before), tls(wanted)),
+        differ("exposure", exposure(before), exposure(wanted)),
         differ("growth", growth(before), growth(wanted)),
     ];
     others.into_iter().flatten().for_each(note);
@@ -345,6 +371,18 @@ fn tls(wanted: &Wanted) -> String {
         .iter()
         .flat_map(|it| [", authority ", it]);
     format!("{:?}{}", tls.mode, request.collect::<String>())
+}
+
+fn exposure(wanted: &Wanted) -> String {
+    wanted.exposure.as_ref().map_or("none".to_owned(), |it| {
+        let members = if it.per_member { " per member" } else { "" };
+        let ranges: String = it
+            .source_ranges
+            .iter()
+            .flat_map(|range| [", ", range])
+            .collect();
+        format!("{:?}{members}{ranges}", it.kind)
+    })
 }
 
 fn growth(wanted: &Wanted) -> String {

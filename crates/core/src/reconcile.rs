@@ -12,7 +12,9 @@ use crate::reason::paused;
 use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
 use crate::wanted::Wanted;
-use crate::{adoption, aside, build, change, deletion, objects, stopping, tls, view, volumes};
+use crate::{
+    adoption, aside, build, change, deletion, exposure, objects, stopping, tls, view, volumes,
+};
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
 pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
@@ -105,6 +107,8 @@ fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut pla
     } else {
         objects::cluster_secret(snapshot, wanted, &records, &mut plan);
         volumes::keep(snapshot, wanted, &records, &mut plan);
+        // What leads outside is closed, or follows the pods, also now.
+        exposure::services(snapshot, wanted, &records, &mut plan);
         stopping::stop(snapshot, wanted, &mut plan)
     };
     plan.activities.push(rest);

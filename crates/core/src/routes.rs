@@ -217,30 +217,14 @@ fn is_known_to_others(snapshot: &Snapshot, leader: &str, term: u64) -> bool {
     terms.is_empty() || terms.iter().any(|known| *known >= term)
 }
 
-/// Whether the member's pod is there, runs, and has this address: one that is gone or has ended may have
-/// left it to a stranger.
 fn has_address(snapshot: &Snapshot, member: &str, address: &str) -> bool {
-    let pod = snapshot
-        .objects
-        .pod(member)
-        .filter(|pod| pod.metadata.deletion_timestamp.is_none() && !pods::has_ended(pod));
-    pod.and_then(|pod| pod.status.as_ref())
-        .is_some_and(|status| status.pod_ip.as_deref() == Some(address))
+    snapshot.objects.pod(member).and_then(pods::address) == Some(address)
 }
 
 /// Followers that are not heard of just now keep their place in the route while the kubelet says that
 /// they are ready.
 fn silent_followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
-    let is_ready = |name: &str| {
-        let status = snapshot
-            .objects
-            .pod(name)
-            .and_then(|pod| pod.status.as_ref());
-        let mut conditions = status
-            .into_iter()
-            .flat_map(|status| status.conditions.iter().flatten());
-        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-    };
+    let is_ready = |name: &str| snapshot.objects.pod(name).is_some_and(pods::is_ready);
     let is_silent = |name: &str| matches!(snapshot.agents.get(name), Some(Observed::Unknown(_)));
     let mut endpoints = present(snapshot, live);
     endpoints.retain(|it| is_silent(&it.member) && is_ready(&it.member));

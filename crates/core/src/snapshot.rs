@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, Shared, labels};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::result::{CanDisruptOutput, MembershipOutput};
@@ -13,6 +14,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, S
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde::Deserialize;
 
 /// An observation: a failed or missing one is never read as zero, empty or done.
 #[derive(Clone, Debug, PartialEq)]
@@ -145,6 +147,24 @@ pub struct OperatorFacts {
     pub cluster_domain: String,
     /// Whether members may run on the nodes of Kubernetes itself.
     pub control_plane: bool,
+    /// How Databases may be reached from outside.
+    pub exposure: ExposurePolicy,
+    /// SHA-256 of the certificate that may read members' metrics, in lower case hex.
+    pub monitor: Option<String>,
+}
+
+/// What an installation lets Databases have of `spec.exposure`: the chart's value `exposure`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ExposurePolicy {
+    /// Below which all names lie; without one nothing is exposed.
+    pub domain: String,
+    /// The types that may be asked for.
+    pub types: Vec<ExposureType>,
+    /// What the annotations begin with that external-dns reads.
+    pub annotation_prefix: String,
+    /// More annotations of every load balancer's Service.
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// Something to ask before a decision can be made. Reads only; asked in the same pass.

@@ -188,12 +188,19 @@ fn keep_keys(
     let Some(secret) = &snapshot.objects.secret else {
         return;
     };
+    let mut names = names::certified(
+        &wanted.name,
+        &wanted.namespace,
+        &snapshot.operator.cluster_domain,
+    );
+    names.extend(
+        wanted
+            .exposure
+            .iter()
+            .flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))),
+    );
     let terms = Terms {
-        names: names::certified(
-            &wanted.name,
-            &wanted.namespace,
-            &snapshot.operator.cluster_domain,
-        ),
+        names,
         // As certificates and status have it.
         since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
         duration: tls.duration,

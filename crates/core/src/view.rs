@@ -12,7 +12,7 @@ use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::wanted::Wanted;
-use crate::{names, origin, protection};
+use crate::{exposure, names, origin, protection};
 
 /// The view without its number (`generation` is 0). It changes only when something changes that
 /// members must know.
@@ -39,6 +39,7 @@ pub fn view(
         sealed: (wanted.manifest.tls.is_some() || wanted.manifest.accounts.is_some())
             .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
             .flatten(),
+        monitor: snapshot.operator.monitor.clone(),
         members,
         groups: groups
             .iter()
@@ -102,6 +103,7 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
                     &snapshot.operator.cluster_domain,
                 ),
                 address: address.unwrap_or_default(),
+                advertised: exposure::advertised(snapshot, wanted, group, &record.name),
                 component: group.component.clone(),
                 shard: group.shard,
                 ordinal: record.ordinal,

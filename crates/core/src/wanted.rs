@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
-use backlot_api::database::{AccessMode, ChangePolicy, DeletionPolicy, Placement, TlsMode};
-use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest};
+use backlot_api::database::{
+    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Placement, TlsMode,
+};
+use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest, Port};
 use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
 use jiff::SignedDuration;
@@ -45,6 +47,8 @@ pub struct Wanted {
     pub durability: Option<DurabilityLevel>,
     /// TLS, where the image has it.
     pub tls: Option<WantedTls>,
+    /// The way in from outside, as far as the installation allows it.
+    pub exposure: Option<WantedExposure>,
     /// Placement.
     pub placement: Placement,
     /// StorageClass.
@@ -106,8 +110,29 @@ pub struct WantedTls {
 impl WantedTls {
     /// Whether bindings have clients use it: only while every member takes it.
     pub(crate) fn is_bound(&self) -> bool {
-        self.stage == Stage::Required
-            || self.stage == Stage::Preferred && self.mode != TlsMode::Disabled
+        self.stage >= Stage::Preferred
+    }
+}
+
+/// What is wanted of the way in from outside, checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedExposure {
+    /// What names lead to.
+    pub kind: ExposureType,
+    /// The Database's DNS name; those of members lie below it.
+    pub host: String,
+    /// Whether members have names.
+    pub per_member: bool,
+    /// Who gets through a load balancer.
+    pub source_ranges: Vec<String>,
+}
+
+impl WantedExposure {
+    /// The DNS name of a member, or of the Database.
+    pub(crate) fn host_of(&self, member: Option<&str>) -> String {
+        member.map_or(self.host.clone(), |member| {
+            format!("{member}.{}", self.host)
+        })
     }
 }
 
@@ -136,6 +161,13 @@ impl Wanted {
     /// can cut a member off a leader that is deposed.
     pub fn members_elect(&self) -> bool {
         self.manifest.elections == Elections::Agent && self.has(Verb::Fence)
+    }
+
+    /// The port that bindings name.
+    pub(crate) fn bound_port(&self) -> Option<&Port> {
+        let is_encrypted = self.tls.as_ref().is_some_and(WantedTls::is_bound);
+        self.manifest
+            .port(&self.manifest.binding_with(is_encrypted).port)
     }
 
     /// Whether the image has the verb.

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use backlot_standard::config::{Apply, Setting};
 use backlot_standard::manifest::Manifest;
-use backlot_standard::tls::TlsView;
+use backlot_standard::tls::{Stage, TlsView};
 use backlot_standard::view::ClusterView;
+use serde::{Deserialize, Serialize};
 
 /// Settings by key.
 pub type Values = BTreeMap<String, String>;
@@ -28,9 +29,45 @@ pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
         .collect()
 }
 
-/// What the view says of TLS, if the image has any: amid an update it speaks to older ones, too.
-pub fn tls<'a>(view: &'a ClusterView, manifest: &Manifest) -> Option<&'a TlsView> {
-    view.tls.as_ref().filter(|_| manifest.tls.is_some())
+/// What the view says of TLS, if the image has any: amid an update it speaks to older ones, too. An engine that runs, and was
+/// `started` in some stage, is told no stage that it needs a restart for.
+pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> Option<TlsView> {
+    let (offer, mut tls) = (manifest.tls.as_ref()?, view.tls.clone()?);
+    tls.stage = started.map_or(tls.stage, |started| offer.within_reach(started, tls.stage));
+    Some(tls)
+}
+
+/// What a member's engine listens by from its start on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listeners {
+    /// The stage of TLS.
+    pub stage: Stage,
+    /// What it tells clients outside.
+    pub advertised: Option<String>,
+}
+
+impl Listeners {
+    /// Those of an engine that starts now.
+    pub fn of(view: &ClusterView, member: &str, manifest: &Manifest) -> Self {
+        let advertised = manifest
+            .advertised_port()
+            .and_then(|_| view.member(member)?.advertised.clone());
+        let stage = tls(view, manifest, None)
+            .map(|it| it.stage)
+            .unwrap_or_default();
+        Self { stage, advertised }
+    }
+
+    /// The fields of the spec for which an engine with these must restart. An address that is no longer needed harms nobody.
+    pub fn pending_restart(&self, wanted: &Self, manifest: &Manifest) -> Vec<String> {
+        let tls = manifest
+            .tls
+            .as_ref()
+            .is_some_and(|it| it.restarts_between(self.stage, wanted.stage) > 0);
+        let exposure = wanted.advertised.is_some() && wanted.advertised != self.advertised;
+        let fields = [tls.then_some("tls"), exposure.then_some("exposure")];
+        fields.into_iter().flatten().map(str::to_owned).collect()
+    }
 }
 
 /// Keys whose wanted value the engine was not told although it takes them up while it runs.

@@ -11,6 +11,7 @@ struct Case {
 fn case(state: MemberState, founder: Option<&str>, was_founded: bool) -> Case {
     Case {
         member: Member {
+            advertised: None,
             id: "m-0".to_owned(),
             numeric_id: 1,
             name: String::new(),

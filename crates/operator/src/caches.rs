@@ -339,8 +339,12 @@ fn slim_secret(secret: &mut Secret) {
 }
 
 fn slim_service(service: &mut Service) {
-    keep_own_annotations(service);
-    service.status = None;
+    let ours = service.annotations().get(labels::EXPOSED).cloned();
+    let is_ours = |key: &str| ours.iter().flat_map(|it| it.split(',')).any(|it| it == key);
+    if let Some(annotations) = &mut service.metadata.annotations {
+        annotations.retain(|key, _| key == labels::EXPOSED || is_ours(key));
+    }
+    service.status.take_if(|_| ours.is_none());
     if let Some(spec) = service.spec.as_mut() {
         spec.cluster_ips = None;
         spec.ip_families = None;

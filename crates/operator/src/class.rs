@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use backlot_api::database_class::{ClassVersion, InspectedVersion};
-use backlot_api::labels::{AGENT, MANAGED_BY, MANAGED_BY_VALUE};
+use backlot_api::labels::AGENT;
 use backlot_api::{DatabaseClass, DatabaseImage};
 use backlot_core::build::{self, SecretOrder};
 use backlot_core::{class, pods};
@@ -15,9 +15,8 @@ use backlot_kubeio::controller::Controller;
 use backlot_standard::layout::names;
 use hyper::Method;
 use jiff::Timestamp;
-use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Api, DeleteParams, ObjectMeta, PostParams, Preconditions};
+use kube::api::{Api, DeleteParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde::Deserialize;
 use serde_json::Value;
@@ -380,37 +379,16 @@ fn exit_message(pod: &Pod) -> String {
 /// The identity of inspections; its Secret is made once.
 async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
     let secrets: Api<Secret> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
-    let secret = if let Some(secret) = secrets.get_opt(IDENTITY).await? {
-        secret
-    } else {
-        let order = SecretOrder {
-            name: IDENTITY.to_owned(),
-            cluster_uid: UID.to_owned(),
-            is_new: true,
-            members: vec![UID.to_owned()],
-            labels: Value::Null,
-            passwords: BTreeMap::new(),
-        };
-        let data = pki::fill(&order, &BTreeMap::new())?
-            .into_iter()
-            .map(|(key, value)| (key, ByteString(value)))
-            .collect();
-        let labels = BTreeMap::from([(MANAGED_BY.to_owned(), MANAGED_BY_VALUE.to_owned())]);
-        let metadata = ObjectMeta {
-            name: Some(IDENTITY.to_owned()),
-            labels: Some(labels),
-            ..ObjectMeta::default()
-        };
-        let secret = Secret {
-            metadata,
-            data: Some(data),
-            ..Secret::default()
-        };
-        match secrets.create(&PostParams::default(), &secret).await {
-            Err(kube::Error::Api(status)) if status.code == 409 => secrets.get(IDENTITY).await?,
-            other => other?,
-        }
+    let order = SecretOrder {
+        name: IDENTITY.to_owned(),
+        cluster_uid: UID.to_owned(),
+        is_new: true,
+        members: vec![UID.to_owned()],
+        labels: Value::Null,
+        passwords: BTreeMap::new(),
     };
+    let entries = || pki::fill(&order, &BTreeMap::new());
+    let secret = crate::own_secrets::get_or_make::<ClassError>(secrets, IDENTITY, entries).await?;
     Identity::of(&secret).map_err(ClassError::Identity)
 }
 

@@ -32,9 +32,9 @@ use crate::protection::{Protection, Stores, restored};
 use crate::queues::Queues;
 use crate::reconcile::Databases;
 use crate::routes::Routes;
-use crate::server;
 use crate::settings::Settings;
 use crate::watch::{touching, watch_kind};
+use crate::{monitor, server};
 
 /// Name of the Lease of the operator's replicas.
 const LEASE: &str = "backlot-operator";
@@ -80,6 +80,8 @@ pub async fn run_with(
             agent_image: settings.agent_image.clone(),
             cluster_domain: settings.cluster_domain.clone(),
             control_plane: settings.control_plane,
+            exposure: settings.exposure.clone(),
+            monitor: monitor::fingerprint(&client, &settings).await?,
         },
     );
     operator.replace_after = Duration::from_secs(settings.replace_after.into());

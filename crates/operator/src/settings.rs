@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use backlot_core::snapshot::ExposurePolicy;
 use clap::Parser;
 
 /// One operator for every database.
@@ -34,6 +35,12 @@ pub struct Settings {
     /// Databases may ask for the nodes that run Kubernetes itself, by tolerating their taint.
     #[arg(long, env = "BACKLOT_CONTROL_PLANE")]
     pub control_plane: bool,
+    /// How Databases may be reached from outside: the chart's value `exposure` as JSON.
+    #[arg(long, env = "BACKLOT_EXPOSURE", default_value = "{}", value_parser = |text: &str| serde_json::from_str::<ExposurePolicy>(text))]
+    pub exposure: ExposurePolicy,
+    /// Members serve metrics to who has the certificate in the Secret `backlot-monitor`, which is made if there is none.
+    #[arg(long, env = "BACKLOT_MONITOR")]
+    pub monitor: bool,
     /// Seconds that a member waits for a node which was deleted, or tainted `out-of-service`, with the
     /// member's volume, until another one takes its place elsewhere.
     #[arg(long, env = "BACKLOT_REPLACE_AFTER", default_value_t = 300)]

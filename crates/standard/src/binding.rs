@@ -101,6 +101,29 @@ pub struct Binding {
     pub shell: Vec<String>,
 }
 
+/// What an engine tells its clients of where the members are. It decides how clients outside Kubernetes get in (SPEC §5.9).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Discovery {
+    /// What it tells.
+    pub by: Told,
+    /// With `advertised`: name of the port on which it tells that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<String>,
+}
+
+/// What of a member clients are told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Told {
+    /// Its `name`, which only those inside can resolve.
+    Name,
+    /// Its `address`.
+    Address,
+    /// Its `advertised` host and port.
+    Advertised,
+}
+
 /// The `{word}`s of a template that are none of `known`. Braces around anything but letters, digits,
 /// `-` and `_` are text, such as those of a block in a configuration file.
 pub fn unknown_placeholders<'a>(template: &'a str, known: &[&str]) -> Vec<&'a str> {

@@ -187,6 +187,10 @@ fn names_of(all: &mut Vec<(String, String)>, prefix: &str, member: Option<&Membe
             text(|member| member.engine_id.clone().unwrap_or_default()),
         ),
         ("INCARNATION", text(|member| member.incarnation.clone())),
+        (
+            "ADVERTISED",
+            text(|member| member.advertised.clone().unwrap_or_default()),
+        ),
         ("ZONE", text(|member| member.zone.clone())),
     ] {
         all.push((format!("DB_{prefix}_{variable}"), value));

@@ -23,12 +23,16 @@ pub const VERBS_DIR: &str = "/db/verbs";
 /// TCP port of the agent: mutual TLS 1.3; without a client certificate only `/livez` and `/readyz`
 /// answer.
 pub const AGENT_PORT: u16 = 7443;
+/// TCP port on which the agent serves metrics, to the monitor that the view names and to nobody else.
+pub const METRICS_PORT: u16 = AGENT_PORT + 1;
 
 /// Environment variables that the pod template gives the agent; everything else comes with the
 /// cluster view.
 pub mod env {
     /// The member's name (pod name), e.g. `orders-0`.
     pub const MEMBER: &str = "BACKLOT_MEMBER";
+    /// Name of the Database, for the log.
+    pub const DATABASE: &str = "BACKLOT_DATABASE";
     /// The cluster's UID: a view or peer of another cluster is refused.
     pub const CLUSTER_UID: &str = "BACKLOT_CLUSTER_UID";
     /// The pod's present IP address (downward API).

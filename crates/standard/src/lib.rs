@@ -13,6 +13,7 @@ pub mod config;
 pub mod environment;
 pub mod layout;
 pub mod manifest;
+pub mod metrics;
 pub mod operation;
 pub mod request;
 pub mod result;
@@ -29,7 +30,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.6";
+pub const STANDARD: &str = "0.7";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::binding::Binding;
+use crate::binding::{Binding, Told};
 use crate::config::{Apply, TypedSetting};
 use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
@@ -109,6 +109,15 @@ impl Manifest {
             binding.extra.extend(tls.extra);
         }
         binding
+    }
+
+    /// The port on which the engine tells clients the members' `advertised` addresses, if it does.
+    pub fn advertised_port(&self) -> Option<&Port> {
+        let discovery = self
+            .discovery
+            .as_ref()
+            .filter(|it| it.by == Told::Advertised)?;
+        self.port(discovery.port.as_ref()?)
     }
 
     /// The port that applications use without TLS.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::Accounts;
 use crate::backup::Backup;
-use crate::binding::{Binding, SecretSpec};
+use crate::binding::{Binding, Discovery, SecretSpec};
 use crate::changes::{Resource, Task, Upgrade};
 use crate::config::Setting;
+use crate::metrics::Metrics;
 use crate::tls::Tls;
 use crate::verb::{Verb, VerbOverride};
 
@@ -54,6 +55,9 @@ pub struct Manifest {
     pub secrets: Vec<SecretSpec>,
     /// How applications connect.
     pub binding: Binding,
+    /// What the engine tells them of its members; absent where they go by the binding alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discovery: Option<Discovery>,
     /// How they connect with TLS; absent where the image has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
@@ -469,19 +473,4 @@ impl Default for Poll {
     fn default() -> Self {
         Self { seconds: 5 }
     }
-}
-
-/// Where the engine's own metrics are served.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Metrics {
-    /// Name of the port.
-    pub port: String,
-    /// HTTP path.
-    #[serde(default = "default_metrics_path")]
-    pub path: String,
-}
-
-fn default_metrics_path() -> String {
-    "/metrics".to_owned()
 }

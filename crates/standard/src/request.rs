@@ -107,6 +107,9 @@ pub struct Member {
     /// Empty while unknown.
     #[serde(default)]
     pub address: String,
+    /// `host:port` at which clients outside Kubernetes reach it; only where the engine tells them that, and they are let in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertised: Option<String>,
     /// Component.
     pub component: String,
     /// Shard, 0 for components with one group.

@@ -178,7 +178,7 @@ pub struct ConfigStatus {
     /// applied from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_generation: Option<u64>,
-    /// Keys whose wanted value waits for a restart; `durability` stands for the durability level.
+    /// Keys whose wanted value waits for a restart; `durability`, `tls` and `exposure` stand for those fields of the spec.
     #[serde(default)]
     pub pending_restart: Vec<String>,
     /// The user's settings that the running engine has taken up.
@@ -194,6 +194,9 @@ pub struct ConfigStatus {
     /// TLS as `reconfigure` has read it back from the running engine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<AppliedTls>,
+    /// The `advertised` address that the engine was started with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertised: Option<String>,
     /// What `account` has done in it last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AppliedAccounts>,

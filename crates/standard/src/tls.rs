@@ -25,6 +25,32 @@ pub struct Tls {
     /// More keys of the binding.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
+    /// Stages between which and the one before the engine goes only by a restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restarts: Vec<Stage>,
+}
+
+impl Tls {
+    /// How many restarts lie between two stages.
+    pub fn restarts_between(&self, one: Stage, other: Stage) -> usize {
+        let lies_between = |it: &&Stage| one.min(other) < **it && **it <= one.max(other);
+        self.restarts.iter().filter(lies_between).count()
+    }
+
+    /// The stage nearest to `wanted` that an engine has without a restart.
+    pub fn within_reach(&self, started: Stage, wanted: Stage) -> Stage {
+        let all = [
+            Stage::Disabled,
+            Stage::Allowed,
+            Stage::Preferred,
+            Stage::Required,
+        ];
+        let reached = all
+            .into_iter()
+            .filter(|it| self.restarts_between(started, *it) == 0);
+        let nearest = reached.min_by_key(|it| (*it as u8).abs_diff(wanted as u8));
+        nearest.unwrap_or(started)
+    }
 }
 
 /// How far an engine is with TLS. Members whose stages are neighbours work together.
@@ -91,5 +117,35 @@ impl TlsView {
             digest: self.digest.clone(),
             certificate: (self.stage != Stage::Disabled).then(|| served.clone()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Stage::{Allowed, Disabled, Preferred, Required};
+    use super::*;
+
+    #[test]
+    fn an_engine_goes_as_far_as_it_can_without_a_restart() {
+        let tls = Tls {
+            port: String::new(),
+            uri: String::new(),
+            extra: BTreeMap::new(),
+            restarts: vec![Allowed, Required],
+        };
+        for (started, wanted, reached) in [
+            (Disabled, Allowed, Disabled),
+            (Allowed, Preferred, Preferred),
+            (Allowed, Required, Preferred),
+            (Preferred, Disabled, Allowed),
+            (Required, Preferred, Required),
+        ] {
+            assert_eq!(
+                tls.within_reach(started, wanted),
+                reached,
+                "{started:?} to {wanted:?}"
+            );
+        }
+        assert_eq!(tls.restarts_between(Required, Disabled), 2);
     }
 }

@@ -58,6 +58,9 @@ pub struct ClusterView {
     /// Keys and passwords of both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
+    /// SHA-256 of the client certificate that may read metrics, in lower case hex.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<String>,
 }
 
 /// A group (shard) of a component.

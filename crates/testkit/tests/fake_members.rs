@@ -45,6 +45,7 @@ impl Bench {
             tls: None,
             accounts: vec![],
             sealed: None,
+            monitor: None,
             engine_name: "x-1".to_owned(),
             groups: vec![GroupView {
                 component: "data".to_owned(),
@@ -108,6 +109,7 @@ impl Bench {
         self.server.create(&pod(name)).unwrap();
         let ordinal = u32::try_from(self.view.members.len()).unwrap();
         self.view.members.push(Member {
+            advertised: None,
             id: name.to_owned(),
             numeric_id: ordinal + 1,
             name: name.to_owned(),

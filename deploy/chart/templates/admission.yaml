@@ -45,6 +45,8 @@ spec:
       expression: "request.resource.resource == 'pods' && object != null ? [dyn(object)] : []"
     - name: secrets
       expression: "request.resource.resource == 'secrets' && object != null ? [dyn(object)] : []"
+    - name: services
+      expression: "request.resource.resource == 'services' && object != null ? [dyn(object)] : []"
     - name: containers
       expression: >-
         variables.pods.map(pod, pod.spec.containers + pod.spec.?initContainers.orValue([]))
@@ -88,6 +90,12 @@ spec:
       expression: >-
         variables.secrets.all(secret,
           secret.type == 'Opaque' || secret.type.startsWith('servicebinding.io/'))
+    # With externalIPs a Service would get the traffic to any address.
+    - message: The operator's Services are of the types that the value exposure allows, without externalIPs.
+      expression: >-
+        variables.services.all(service, (!has(service.spec.externalIPs) ||
+          oldObject != null && dyn(oldObject).spec.?externalIPs == service.spec.?externalIPs) && service.spec.type in
+          {{ toJson (append (ternary .Values.exposure.types list (ne .Values.exposure.domain "")) "ClusterIP") }})
     - message: The operator's pods share no namespace with their node.
       expression: >-
         variables.pods.all(pod, !pod.spec.?hostNetwork.orValue(false) &&

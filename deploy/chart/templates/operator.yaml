@@ -70,6 +70,10 @@ spec:
             {{- if .Values.controlPlaneNodes }}
             - {name: BACKLOT_CONTROL_PLANE, value: "true"}
             {{- end }}
+            - {name: BACKLOT_EXPOSURE, value: {{ toJson .Values.exposure | quote }}}
+            {{- if .Values.metrics.enabled }}
+            - {name: BACKLOT_MONITOR, value: "true"}
+            {{- end }}
             # Memory that one thread freed serves the others, too.
             - {name: MALLOC_ARENA_MAX, value: "1"}
             - name: BACKLOT_OPERATOR_NAMESPACE

@@ -17,6 +17,7 @@ ports:
 metrics: {port: metrics}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: peer}]
+discovery: {by: address}
 binding:
   type: cassandra
   port: client

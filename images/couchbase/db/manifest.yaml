@@ -22,6 +22,7 @@ ports: [
 metrics: {port: metrics}
 volumes: [{name: data, path: /opt/couchbase/var}]
 secrets: [{name: app}, {name: system}]
+discovery: {by: name}
 binding:
   type: couchbase
   port: kv

@@ -12,6 +12,7 @@ ports:
 metrics: {port: metrics}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: system}, {name: peer, generate: {length: 128}}]
+discovery: {by: name}
 binding:
   type: mongodb
   port: mongodb

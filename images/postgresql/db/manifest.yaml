@@ -9,7 +9,13 @@ durability: [{level: Quorum, confirms: flushed}, {level: Async, confirms: flushe
 ports:
   - {name: postgresql, port: 5432, purpose: client}
   - {name: metrics, port: 9187, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Commits, metric: pg_stat_database_xact_commit, rate: true}
+    - {title: Connections, metric: pg_stat_database_numbackends}
+    - {title: Blocks not found in the cache, metric: pg_stat_database_blks_read, rate: true}
+    - {title: Locks, metric: pg_locks_count}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: replication}]
 binding:

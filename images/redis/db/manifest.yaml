@@ -10,7 +10,13 @@ ports:
   - {name: client, port: 6379, purpose: client}
   - {name: tls, port: 6380, purpose: client}
   - {name: metrics, port: 9121, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Commands, metric: redis_commands_processed_total, rate: true}
+    - {title: Connections, metric: redis_connected_clients}
+    - {title: Memory, metric: redis_memory_used_bytes, unit: bytes}
+    - {title: Evicted keys, metric: redis_evicted_keys_total, rate: true}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: metrics}, {name: replication}]
 binding:

@@ -14,7 +14,13 @@ ports:
   - {name: quorum, port: 2888, purpose: peer}
   - {name: election, port: 3888, purpose: peer}
   - {name: metrics, port: 7000, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Connections, metric: num_alive_connections}
+    - {title: Requests that wait, metric: outstanding_requests}
+    - {title: Mean latency, metric: avg_latency, unit: milliseconds}
+    - {title: Nodes, metric: znode_count}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: super}, {name: peer}]
 binding:

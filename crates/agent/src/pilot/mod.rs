@@ -315,12 +315,10 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     tokio::task::spawn_local(reactions::lead(pilot.clone()));
     tokio::task::spawn_local(reactions::configure(pilot.clone()));
     tokio::task::spawn_local(accounts::keep(pilot.clone()));
+    tokio::task::spawn_local(api::monitor::serve(pilot.clone()));
     pilot.keeper.send(ToKeeper::Ready);
-    let identity: [(&str, &dyn std::fmt::Display); 3] = [
-        ("member", &pilot.member.id),
-        ("version", &crate::VERSION),
-        ("run", &pilot.hello.run),
-    ];
+    let identity: [(&str, &dyn std::fmt::Display); 2] =
+        [("version", &crate::VERSION), ("run", &pilot.hello.run)];
     log::event(Level::Info, "the pilot is at work", &identity);
 }
 

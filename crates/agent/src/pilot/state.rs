@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use backlot_election::{Input, MemberId, Order as ElectionOrder, Register};
 use backlot_member::back_off;
+use backlot_member::config::Listeners;
 use backlot_member::config::{self, Values};
 use backlot_member::election;
 use backlot_member::last_good::LastGood;
@@ -216,6 +217,8 @@ pub struct Session {
     pub reconfiguring: bool,
     /// Raised memory that `reconfigure` has applied; 0 = none.
     pub raised_memory: u64,
+    /// What it was started with.
+    pub listeners: Listeners,
     /// TLS that `reconfigure` has read back.
     pub tls: Option<AppliedTls>,
     /// What `account` has done last.

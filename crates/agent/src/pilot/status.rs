@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 
+use backlot_member::config::Listeners;
 use backlot_member::volume::Volume;
 use backlot_standard::operation::OperationReport;
 use backlot_standard::status::{AgentBuild, ConfigStatus, EngineStatus, MemberStatus};
@@ -122,9 +123,16 @@ impl Pilot {
             let wanted = state.wanted(&self.member.id, manifest);
             state.last_good.refused(&wanted)
         });
+        let listeners = Some(&state.session.listeners).filter(|_| state.is_running());
+        let mut pending_restart = spool::pending_restart(&state);
+        if let (Some(listeners), Some(manifest), Some(held)) = (listeners, manifest, &state.view) {
+            let wanted = Listeners::of(&held.view, &self.member.id, manifest);
+            pending_restart.extend(listeners.pending_restart(&wanted, manifest));
+        }
         ConfigStatus {
+            advertised: listeners.and_then(|it| it.advertised.clone()),
             applied_generation: running.then_some(state.session.applied_generation),
-            pending_restart: spool::pending_restart(&state),
+            pending_restart,
             applied: if running {
                 state.session.applied.clone()
             } else {

@@ -160,6 +160,6 @@ impl Client {
     }
 }
 
-fn der(pem: &str) -> CertificateDer<'static> {
+pub fn der(pem: &str) -> CertificateDer<'static> {
     rustls::pki_types::pem::PemObject::from_pem_slice(pem.as_bytes()).unwrap()
 }

@@ -2,12 +2,14 @@
 
 use std::fs::read_to_string;
 
+use backlot_standard::operation::Act;
 use backlot_standard::sealed::Sealed;
+use backlot_standard::status::EnginePhase;
 use backlot_standard::tls::{Stage, TlsView};
 use backlot_standard::view::ClusterView;
 use serde_json::json;
 
-use crate::support::{TestMember, view};
+use crate::support::{TestMember, operation, view};
 
 /// Its port serves what the file has.
 const SERVES: &str =
@@ -141,4 +143,42 @@ fn passwords_outlast_the_memory_of_a_node_and_never_lie_on_the_volume() {
     member.behave("account", "exit 31");
     told(&member, 0);
     assert!(member.status().config.accounts.unwrap().error.is_some());
+}
+
+#[test]
+fn a_stage_or_an_address_that_needs_a_restart_waits_for_it_and_is_confirmed_after_it() {
+    let mut member = member();
+    member.terminate();
+    member.edit_manifest(
+        "\"0.6\"",
+        "\"0.7\"\ndiscovery: {by: advertised, port: client}",
+    );
+    member.edit_manifest("uri: x}", "uri: x, restarts: [Required]}");
+    member.behave(
+        "reconfigure",
+        &format!("echo $DB_TLS > {}; {SERVES}", member.path("told").display()),
+    );
+    member.start();
+    member.wait_phase(EnginePhase::Running);
+    let mut view = with_doors(&member, 3, "first", i64::MAX, &[]);
+    view.members[0].advertised = Some("outside.example:7000".to_owned());
+    member.show(&view);
+    serves(&member, "first");
+    let config = member.status().config;
+    assert_eq!(config.pending_restart, ["tls", "exposure"]);
+    assert_eq!(
+        (config.tls.unwrap().stage, config.advertised),
+        (Stage::Preferred, None)
+    );
+    assert_eq!(read_to_string(member.path("told")).unwrap(), "Preferred\n");
+    member.operate(&operation("restart", Act::Restart));
+    member.wait("it is confirmed", || {
+        member
+            .status()
+            .config
+            .tls
+            .is_some_and(|it| it.stage == Stage::Required)
+    });
+    let config = member.status().config;
+    assert!(config.pending_restart.is_empty() && config.advertised == view.members[0].advertised);
 }

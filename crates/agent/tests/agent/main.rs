@@ -9,6 +9,7 @@ mod doors;
 mod elections;
 mod faults;
 mod life;
+mod monitor;
 mod mover;
 mod numbers;
 mod pilot;

@@ -412,6 +412,7 @@ fn children(parent: Pid) -> Vec<(Pid, String)> {
 
 pub fn member(ordinal: u32, state: MemberState) -> Member {
     Member {
+        advertised: None,
         id: format!("orders-{ordinal}"),
         numeric_id: ordinal + 1,
         name: format!("orders-{ordinal}.orders.default.svc"),
@@ -446,6 +447,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         tls: None,
         accounts: vec![],
         sealed: None,
+        monitor: None,
         engine_name: "orders-1".to_owned(),
         groups: vec![GroupView {
             component: "data".to_owned(),

@@ -21,7 +21,7 @@ use crate::plan::{Target, Write};
 use crate::reason::{Refusal, refuse, truncate};
 use crate::snapshot::{Snapshot, named};
 use crate::wanted::Wanted;
-use crate::{gates, names, objects};
+use crate::{exposure, gates, names, objects};
 
 /// What decisions about the accounts of one Database may use.
 pub struct Facts<'a> {
@@ -142,18 +142,13 @@ fn binding(facts: &Facts<'_>, account: &Account, entry: &Entry) -> Option<Object
             .or(wanted.manifest.binding.database.as_ref())
             .cloned(),
     };
-    let members = build::bound_members(wanted, &snapshot.database.status.as_ref()?.groups);
-    let (secret, domain) = (
-        snapshot.objects.secret.as_ref()?,
-        &snapshot.operator.cluster_domain,
-    );
-    let mut binding = build::binding_of(
-        wanted,
+    let groups = &snapshot.database.status.as_ref()?.groups;
+    let (inside, outside) = exposure::addresses(snapshot, wanted, groups)?;
+    let (own, secret) = (
         (secret_name(account), login),
-        &members,
-        secret,
-        domain,
-    )?;
+        snapshot.objects.secret.as_ref()?,
+    );
+    let mut binding = build::binding_of(wanted, own, (&inside, outside.as_ref()), secret)?;
     binding.body["metadata"]["ownerReferences"] = json!([account.owner_ref(&())?]);
     Some(binding)
 }
@@ -164,7 +159,7 @@ fn keep(facts: &Facts<'_>, binding: &Object) -> Option<Write> {
         return Some(Write::Create(binding.clone()));
     };
     let live = serde_json::to_value(live).ok()?;
-    let binding = build::without_leftovers(binding.clone(), facts.wanted?);
+    let binding = build::without_leftovers(binding.clone(), facts.wanted?, &live);
     let mut veiled = binding.body.clone();
     let entries = veiled["data"].as_object_mut()?.values_mut();
     entries
@@ -179,7 +174,7 @@ fn digest(value: &Value) -> ByteString {
 
 /// Leaves of an Account's binding what tells whether it is right: anybody can make many large Secrets with such a name.
 pub fn veil(secret: &mut Secret) {
-    let entries = secret.data.take().into_iter().flatten().take(32);
+    let entries = secret.data.take().into_iter().flatten().take(48);
     secret.data = Some(
         entries
             .map(|(key, value)| (key, digest(&json!(value))))

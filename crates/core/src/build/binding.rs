@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::GroupStatus;
 use backlot_standard::binding::Binding;
-use backlot_standard::request::MemberState;
 use backlot_standard::tls::AUTHORITIES;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -44,31 +42,60 @@ impl Login {
     }
 }
 
+/// What the keys for clients outside begin with.
+const EXTERNAL: &str = "external-";
+
+/// Where a binding leads: hosts with their ports.
+pub struct Addresses {
+    /// That for writes.
+    pub(crate) host: (String, u16),
+    /// Those of members.
+    pub(crate) members: Vec<(String, u16)>,
+}
+
+impl Addresses {
+    /// Those inside Kubernetes.
+    pub fn inside(wanted: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
+        let (name, namespace, port) = (&wanted.name, &wanted.namespace, wanted.bound_port()?.port);
+        let dns = |member: &&str| (names::dns(member, name, namespace, cluster_domain), port);
+        Some(Self {
+            host: (
+                names::service_dns(&names::service(name), namespace, cluster_domain),
+                port,
+            ),
+            members: members.iter().map(dns).collect(),
+        })
+    }
+}
+
 /// The Database's own binding Secret, once the cluster's Secret has all for it; `None` before.
 pub fn binding(
     wanted: &Wanted,
-    members: &[&str],
+    inside: &Addresses,
+    outside: Option<&Addresses>,
     secret: &Secret,
-    cluster_domain: &str,
 ) -> Option<Object> {
     let own = (
         names::binding_secret(&wanted.name),
         Login::of_type(wanted, secret)?,
     );
-    binding_of(wanted, own, members, secret, cluster_domain)
+    binding_of(wanted, own, (inside, outside), secret)
 }
 
-/// A binding Secret with this name, for this user.
+/// A binding Secret with this name, for this user. What is different for clients outside has keys of its own.
 pub(crate) fn binding_of(
     wanted: &Wanted,
     (name, login): (String, Login),
-    members: &[&str],
+    (inside, outside): (&Addresses, Option<&Addresses>),
     secret: &Secret,
-    cluster_domain: &str,
 ) -> Option<Object> {
-    let service = names::service(&wanted.name);
-    let host = names::service_dns(&service, &wanted.namespace, cluster_domain);
-    let data = binding_entries(wanted, (&host, login), members, secret, cluster_domain)?;
+    let mut data = binding_entries(wanted, &login, inside, secret)?;
+    let outside = outside.and_then(|it| binding_entries(wanted, &login, it, secret));
+    for (key, value) in outside.into_iter().flatten() {
+        if key == "port" || data.get(&key) != Some(&value) {
+            data.insert(format!("{EXTERNAL}{key}"), value);
+        }
+    }
     let body = json!({
         "metadata": meta(wanted),
         "type": format!("servicebinding.io/{}", wanted.manifest.binding.kind),
@@ -77,62 +104,58 @@ pub(crate) fn binding_of(
     Some(Object::new(Kind::Secret, name, body))
 }
 
-/// The members that bindings name.
-pub(crate) fn bound_members<'a>(wanted: &Wanted, groups: &'a [GroupStatus]) -> Vec<&'a str> {
-    let bound = groups
-        .iter()
-        .filter(|group| group.component == wanted.manifest.bound_component());
-    let members = bound
-        .flat_map(|group| &group.members)
-        .filter(|it| it.state != MemberState::Left);
-    members.map(|member| member.name.as_str()).collect()
-}
-
-/// A binding as a patch that also removes what only one with TLS has.
-pub(crate) fn without_leftovers(mut binding: Object, wanted: &Wanted) -> Object {
-    if let (Some(tls), Some(data)) = (&wanted.manifest.tls, binding.body["data"].as_object_mut()) {
-        for key in tls.extra.keys().map(String::as_str).chain([AUTHORITIES]) {
+/// A binding as a patch of `live` that also removes what only one with TLS, or for clients outside, has.
+pub(crate) fn without_leftovers(mut binding: Object, wanted: &Wanted, live: &Value) -> Object {
+    let tls = wanted.manifest.tls.iter();
+    let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([AUTHORITIES]));
+    let present = live["data"]
+        .as_object()
+        .into_iter()
+        .flat_map(|it| it.keys().map(String::as_str));
+    if let Some(data) = binding.body["data"].as_object_mut() {
+        for key in of_tls.chain(present.filter(|key| key.starts_with(EXTERNAL))) {
             data.entry(key).or_insert(Value::Null);
         }
     }
     binding
 }
 
-/// The entries of a binding whose writes go to `host`.
+/// The entries of a binding.
 pub(crate) fn binding_entries(
     wanted: &Wanted,
-    (host, login): (&str, Login),
-    members: &[&str],
+    login: &Login,
+    addresses: &Addresses,
     secret: &Secret,
-    cluster_domain: &str,
 ) -> Option<BTreeMap<String, ByteString>> {
     let is_encrypted = wanted.tls.as_ref().is_some_and(WantedTls::is_bound);
     let binding = &wanted.manifest.binding_with(is_encrypted);
-    let port = wanted.manifest.port(&binding.port)?.port.to_string();
-    let dns = |member: &&str| names::dns(member, &wanted.name, &wanted.namespace, cluster_domain);
-    let hostnames: Vec<_> = members.iter().map(dns).collect();
-    let hosts: Vec<_> = hostnames
-        .iter()
-        .map(|host| format!("{host}:{port}"))
-        .collect();
-    let ports = vec![port.as_str(); members.len()].join(",");
+    let list = |one: &dyn Fn(&str, u16) -> String| {
+        let all: Vec<_> = addresses
+            .members
+            .iter()
+            .map(|(host, port)| one(host, *port))
+            .collect();
+        Some(all.join(","))
+    };
     let mut values = vec![
-        ("username", login.username),
-        ("password", login.password),
-        ("database", login.database),
-        ("host", Some(host.to_owned())),
-        ("port", Some(port.clone())),
-        ("hosts", Some(hosts.join(","))),
-        ("hostnames", Some(hostnames.join(","))),
-        ("ports", Some(ports)),
+        ("username", login.username.clone()),
+        ("password", login.password.clone()),
+        ("database", login.database.clone()),
+        ("host", Some(addresses.host.0.clone())),
+        ("port", Some(addresses.host.1.to_string())),
+        ("hosts", list(&|host, port| format!("{host}:{port}"))),
+        ("hostnames", list(&|host, _| host.to_owned())),
+        ("ports", list(&|_, port| port.to_string())),
     ];
     if let Some(template) = &binding.member {
-        let member = |hostname: &String| {
-            let own = [("host", Some(hostname.clone()))];
+        let members = list(&|host, port| {
+            let own = [
+                ("host", Some(host.to_owned())),
+                ("port", Some(port.to_string())),
+            ];
             fill(&fill(template, &own), &values)
-        };
-        let members: Vec<_> = hostnames.iter().map(member).collect();
-        values.push(("members", Some(members.join(","))));
+        });
+        values.push(("members", members));
     }
     let mut entries = entries(binding, &values);
     if is_encrypted {

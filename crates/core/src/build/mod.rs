@@ -19,14 +19,14 @@ use serde_json::{Value, json};
 
 use crate::wanted::Wanted;
 
-pub use binding::binding;
-pub(crate) use binding::{Login, binding_entries, binding_of, bound_members, without_leftovers};
+pub use binding::{Addresses, binding};
+pub(crate) use binding::{Login, binding_entries, binding_of, without_leftovers};
 pub use network_policy::network_policy;
 pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
 pub(crate) use pod::{container_security, pod_security, resources};
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
-pub(crate) use service::has_leader;
 pub use service::{Endpoint, budget, services, slice};
+pub(crate) use service::{has_leader, member_service};
 pub use volume::claim;
 
 /// Kinds of objects that the operator writes.

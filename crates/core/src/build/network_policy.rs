@@ -2,7 +2,7 @@
 //! rest. Many engines let whoever reaches a peer port rewrite the data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
-use backlot_standard::layout::AGENT_PORT;
+use backlot_standard::layout::{AGENT_PORT, METRICS_PORT};
 use backlot_standard::manifest::{Port, PortPurpose};
 use serde_json::{Value, json};
 
@@ -16,10 +16,20 @@ const OPERATOR: &str = "backlot-operator";
 /// The network policy of a Database. Networks that know no policies ignore it.
 pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
     let members = json!({"matchLabels": {CLUSTER_UID: wanted.cluster_uid}});
-    let is_open = |port: &&Port| matches!(port.purpose, PortPurpose::Client | PortPurpose::Metrics);
+    // With a monitor, metrics are read through the agent, which asks for its certificate.
+    let is_open = |port: &&Port| {
+        port.purpose == PortPurpose::Client
+            || port.purpose == PortPurpose::Metrics && operator.monitor.is_none()
+    };
     let open = wanted.manifest.ports.iter().filter(is_open);
     let open: Vec<Value> = open
         .map(|port| json!({"port": port.port, "protocol": port.protocol}))
+        .chain(
+            operator
+                .monitor
+                .iter()
+                .map(|_| json!({"port": METRICS_PORT, "protocol": "TCP"})),
+        )
         .collect();
     // To Kubernetes an empty list of ports means every port.
     let to_open = (!open.is_empty()).then(|| json!({"ports": open}));

@@ -207,6 +207,7 @@ fn engine(
 ) -> Value {
     let mut variables = vec![
         json!({"name": env::MEMBER, "value": of.member.name}),
+        json!({"name": env::DATABASE, "value": wanted.name}),
         json!({"name": env::CLUSTER_UID, "value": wanted.cluster_uid}),
         json!({"name": env::POD_IP, "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}),
         json!({"name": env::MEMORY_LIMIT, "valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1"}}}),
@@ -215,12 +216,16 @@ fn engine(
         of.is_from_snapshot
             .then(|| json!({"name": env::FROM_SNAPSHOT, "value": "true"})),
     );
+    let own = [
+        ("agent", layout::AGENT_PORT),
+        ("agent-metrics", layout::METRICS_PORT),
+    ];
     let ports: Vec<_> = wanted
         .manifest
         .ports
         .iter()
         .map(|port| json!({"name": port.name, "containerPort": port.port, "protocol": port.protocol}))
-        .chain([json!({"name": "agent", "containerPort": layout::AGENT_PORT, "protocol": "TCP"})])
+        .chain(own.map(|(name, port)| json!({"name": name, "containerPort": port, "protocol": "TCP"})))
         .collect();
     json!({
         "name": "engine",

@@ -1,6 +1,7 @@
 //! Services, endpoint slices of routes, disruption budgets.
 
-use backlot_api::labels::{CLUSTER_UID, COMPONENT, MANAGED_BY_VALUE, ROUTE_EPOCH};
+use backlot_api::database::{GroupStatus, MemberRecord};
+use backlot_api::labels::{CLUSTER_UID, COMPONENT, MANAGED_BY_VALUE, ORDINAL, ROUTE_EPOCH, SHARD};
 use backlot_standard::manifest::{Leadership, PortPurpose};
 use serde_json::{Value, json};
 
@@ -51,6 +52,20 @@ pub fn services(wanted: &Wanted, is_open: bool) -> Vec<Object> {
         services.push(service(names::service(&wanted.name), selector));
     }
     services
+}
+
+/// The Service of one member, for clients outside. They find it also while it is not ready, as those inside do.
+pub(crate) fn member_service(
+    wanted: &Wanted,
+    group: &GroupStatus,
+    member: &MemberRecord,
+) -> Object {
+    let (shard, ordinal) = (group.shard.to_string(), member.ordinal.to_string());
+    let selector = json!({CLUSTER_UID: wanted.cluster_uid, COMPONENT: group.component, SHARD: shard, ORDINAL: ordinal});
+    let spec = json!({"type": "ClusterIP", "ports": ports(wanted), "selector": selector, "publishNotReadyAddresses": true});
+    let mut body = json!({"metadata": meta(wanted), "spec": spec});
+    body["metadata"]["labels"][ORDINAL] = json!(ordinal);
+    Object::new(Kind::Service, &member.name, body)
 }
 
 /// Whether applications must find a leader.

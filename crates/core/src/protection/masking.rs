@@ -73,25 +73,18 @@ pub(super) fn advance(
     }
     let (wanted, serving) = (subject.wanted, subject.serving());
     let members: Vec<_> = serving.iter().map(|it| &*it.member).collect();
-    let binding = members
-        .first()
+    let inside = build::Addresses::inside(wanted, &members, &operator.cluster_domain);
+    let binding = inside
         .filter(|_| subject.is_ready())
-        .and_then(|first| {
+        .and_then(|mut inside| {
             // The Service leads nowhere yet.
-            let host = names::dns(
-                first,
-                &wanted.name,
-                &wanted.namespace,
-                &operator.cluster_domain,
-            );
+            inside.host = inside.members.first()?.clone();
             let secret = subject.snapshot.objects.secret.as_ref()?;
-            let login = build::Login::of_type(wanted, secret)?;
             build::binding_entries(
                 wanted,
-                (&host, login),
-                &members,
+                &build::Login::of_type(wanted, secret)?,
+                &inside,
                 secret,
-                &operator.cluster_domain,
             )
         });
     if let Some(binding) = binding {

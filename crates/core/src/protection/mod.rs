@@ -272,11 +272,13 @@ impl<'a> Subject<'a> {
         members
     }
 
-    /// Whether it is Ready, or would be but for its restore.
+    /// Whether it is Ready, or would be but for its restore or its way in from outside.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
+            let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
+                || ready.is_some_and(|it| it.reason == crate::exposure::PENDING)
                 || available.is_some_and(|it| it.reason == origin::LOADING)
         })
     }

@@ -135,6 +135,7 @@ fn trial(subject: Subject<'_>, settings: &BackupSettings, backup: &Backup) -> Da
         version: Some(wanted.class_version.clone()),
         members: if is_spread { source.members } else { fewest },
         durability: None,
+        exposure: None,
         changes: ChangePolicy::default(),
         paused: false,
         stopped: false,

@@ -21,7 +21,7 @@ use crate::snapshot::Snapshot;
 use crate::stopping::{STOPPED, STOPPING};
 use crate::validate::{Refusal, Validation};
 use crate::wanted::Wanted;
-use crate::{aside, names, origin, routes, tls};
+use crate::{aside, exposure, names, origin, routes, tls};
 use members::Members;
 use verdict::{Course, Verdict, verdict};
 
@@ -52,6 +52,13 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         }
         None => (unobserved(previous), vec![]),
     };
+    if let Some(wanted) = &validation.followed {
+        note_exposure(
+            exposure::verdict(snapshot, wanted, &plan.groups),
+            &mut status,
+            &mut verdicts,
+        );
+    }
     if !validation.refusals.is_empty() {
         status.summary = Some(refused(&validation.refusals, &mut verdicts));
     } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
@@ -70,6 +77,26 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status.summary = status.summary.as_deref().map(truncate);
     status.conditions = conditions(&before, verdicts, generation, now);
     status
+}
+
+/// What clients outside wait for is told when all else is ready.
+fn note_exposure(
+    exposed: Option<Result<String, String>>,
+    status: &mut DatabaseStatus,
+    verdicts: &mut [Verdict],
+) {
+    status.external_address = exposed.clone().and_then(Result::ok);
+    let (Some(Err(why)), [ready, progressing, ..]) = (exposed, verdicts) else {
+        return;
+    };
+    if !ready.is_true {
+        return;
+    }
+    if !progressing.is_true {
+        status.summary = Some(format!("Waits: {why}"));
+        *progressing = verdict("Progressing", true, exposure::PENDING, &why);
+    }
+    *ready = verdict("Ready", false, exposure::PENDING, why);
 }
 
 fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {

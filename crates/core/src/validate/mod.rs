@@ -6,6 +6,7 @@
 
 mod admission;
 mod draft;
+mod exposure;
 mod founder;
 mod members;
 mod placement;
@@ -43,6 +44,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     restore::is_possible,
     members::durability_is_offered,
     tls::is_offered,
+    exposure::is_possible,
     placement::is_allowed,
     placement::is_made_of_labels,
     placement::takes_no_privileges,
@@ -173,7 +175,7 @@ impl Draft<'_> {
         let database = &self.snapshot.database;
         let name = database.name_any();
         let durability = members::durability(&self);
-        let tls = tls::wanted(&self);
+        let (tls, exposure) = (tls::wanted(&self), exposure::wanted(&self));
         let mut components: Vec<_> = self
             .parts
             .iter()
@@ -213,6 +215,7 @@ impl Draft<'_> {
             components,
             durability,
             tls,
+            exposure,
             placement: self.spec.placement.clone(),
             storage_class: self.spec.storage.class_name.clone(),
             growth: sizes::growth(self.spec),

@@ -9,6 +9,7 @@ mod conditions;
 mod copies;
 mod crashes;
 mod electing;
+mod exposure;
 mod founding;
 mod golden;
 mod growing;

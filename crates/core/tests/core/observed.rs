@@ -429,7 +429,8 @@ impl Seen {
         snapshot.objects.policies = vec![from(of(&policy))];
         let names: Vec<_> = members.iter().map(String::as_str).collect();
         let secret = snapshot.objects.secret.as_ref().unwrap();
-        snapshot.objects.binding = build::binding(&wanted, &names, secret, "cluster.local")
-            .map(|object| from(of(&object)));
+        let inside = build::Addresses::inside(&wanted, &names, "cluster.local").unwrap();
+        snapshot.objects.binding =
+            build::binding(&wanted, &inside, None, secret).map(|object| from(of(&object)));
     }
 }

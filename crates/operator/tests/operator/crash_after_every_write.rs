@@ -5,7 +5,7 @@ use backlot_api::Database;
 use backlot_api::database::DeletionPolicy;
 use backlot_standard::manifest::Elections;
 use backlot_testkit::fault::{Fault, When};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
@@ -449,4 +449,42 @@ async fn set_aside_for_a_restore_in_place() {
         .unwrap();
     world.settle().await;
     assert_eq!(world.condition(NAME, "Ready").1, "RestoreInterrupted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_and_close_the_way_from_outside() {
+    fn open(world: &mut World) {
+        world.edit(|it| it.spec.exposure = from(json!({"type": "PodAddress", "perMember": true})));
+    }
+    fn close(world: &mut World) {
+        world.edit(|it| it.spec.exposure = None);
+    }
+    fn named<const NAMES: usize>(world: &World) {
+        ready_with(world, 1);
+        let services = world.server.list::<Service>(NAMESPACE);
+        assert_eq!(
+            services
+                .iter()
+                .filter(|it| it.annotations().contains_key("dns/target"))
+                .count(),
+            NAMES
+        );
+    }
+    let opening = Scenario {
+        elections: Elections::Engine,
+        start: Some(json!({"members": 1, "tls": {"mode": "Disabled"}})),
+        before: None,
+        happens: open,
+        back: Some(close),
+        end: named::<2>,
+    };
+    opening.survives().await;
+    let closing = Scenario {
+        before: Some(open),
+        happens: close,
+        back: Some(open),
+        end: named::<0>,
+        ..opening
+    };
+    closing.survives().await;
 }

@@ -1,5 +1,5 @@
 //! `GET /metrics`: the agent's own numbers as Prometheus text. Invariant: no label carries anything
-//! but fixed words and the manifest's.
+//! but fixed words, the manifest's, and digests.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use backlot_standard::status::EnginePhase;
 
 use crate::pilot::Pilot;
 use crate::pilot::state::Usage;
-use crate::process;
+use crate::{hex, process};
 
 impl Pilot {
     /// The numbers as text.
@@ -24,76 +24,107 @@ impl Pilot {
             .iter()
             .filter(|entry| entry.is_running())
             .count();
-        let mut text = String::new();
-        let mut put = |name: &str, kind: &str, help: &str, value: u64| {
-            let _ = write!(
-                text,
-                "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"
-            );
-        };
-        put(
-            "backlot_engine_up",
-            "gauge",
-            "Whether the engine runs.",
-            (state.phase() == EnginePhase::Running).into(),
-        );
-        put(
-            "backlot_engine_ready",
-            "gauge",
-            "Whether the engine serves its role.",
-            ready.into(),
-        );
-        put(
-            "backlot_engine_writable",
-            "gauge",
-            "Whether the engine takes writes.",
-            writable.into(),
-        );
-        put(
-            "backlot_engine_starts_total",
-            "counter",
-            "Starts of the engine.",
-            state.engine.starts.into(),
-        );
-        put(
-            "backlot_engine_crashes_total",
-            "counter",
-            "Unplanned ends of the engine.",
-            state.counters.crashes,
-        );
-        put(
-            "backlot_verb_calls_total",
-            "counter",
-            "Calls of verbs.",
-            state.counters.verb_calls,
-        );
-        put(
-            "backlot_verb_failures_total",
-            "counter",
-            "Calls of verbs that were not done.",
-            state.counters.verb_failures,
-        );
-        put(
-            "backlot_operations_running",
-            "gauge",
-            "Operations at work.",
-            operations as u64,
-        );
         let generation = state.view.as_ref().map_or(0, |held| held.view.generation);
-        put(
-            "backlot_view_generation",
-            "gauge",
-            "Generation of the cluster view held.",
-            generation,
-        );
-        put(
-            "backlot_member_blocked",
-            "gauge",
-            "Whether something keeps the member from going on.",
-            state.blocked.is_some().into(),
+        let started = state
+            .engine
+            .running
+            .as_ref()
+            .and_then(|it| u64::try_from(it.at).ok());
+        let numbers = [
+            (
+                "engine_up",
+                "Whether the engine runs.",
+                (state.phase() == EnginePhase::Running).into(),
+            ),
+            (
+                "engine_ready",
+                "Whether the engine serves its role.",
+                ready.into(),
+            ),
+            (
+                "engine_writable",
+                "Whether the engine takes writes.",
+                writable.into(),
+            ),
+            (
+                "engine_starts_total",
+                "Starts of the engine.",
+                state.engine.starts.into(),
+            ),
+            (
+                "engine_crashes_total",
+                "Unplanned ends of the engine.",
+                state.counters.crashes,
+            ),
+            (
+                "verb_calls_total",
+                "Calls of verbs.",
+                state.counters.verb_calls,
+            ),
+            (
+                "verb_failures_total",
+                "Calls of verbs that were not done.",
+                state.counters.verb_failures,
+            ),
+            (
+                "operations_running",
+                "Operations at work.",
+                operations as u64,
+            ),
+            (
+                "view_generation",
+                "Generation of the cluster view held.",
+                generation,
+            ),
+            (
+                "member_blocked",
+                "Whether something keeps the member from going on.",
+                state.blocked.is_some().into(),
+            ),
+        ];
+        let started = started.map(|at| {
+            (
+                "engine_start_time_seconds",
+                "When the engine was started.",
+                at,
+            )
+        });
+        let lines = numbers.into_iter().chain(started);
+        let mut text: String = lines
+            .map(|(name, help, value)| metric(name, help, [(String::new(), value)]))
+            .collect();
+        let position = state
+            .role
+            .as_ref()
+            .and_then(|it| it.value.position.as_ref())
+            .map(|it| {
+                let history = ring::digest::digest(&ring::digest::SHA256, it.history.as_bytes());
+                (
+                    format!("{{history=\"{:.8}\"}}", hex::encode(history.as_ref())),
+                    it.offset,
+                )
+            });
+        text += &metric(
+            "engine_position",
+            "How far its data is; only those of one history compare.",
+            position,
         );
         text + &memory(self) + &volumes(&state.usage)
     }
+}
+
+/// A metric with its values by labels. It is a counter if its name says so.
+fn metric(name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) -> String {
+    let kind = if name.ends_with("_total") {
+        "counter"
+    } else {
+        "gauge"
+    };
+    let mut text = format!("# HELP backlot_{name} {help}\n# TYPE backlot_{name} {kind}\n");
+    for (labels, value) in values {
+        let _ = writeln!(text, "backlot_{name}{labels} {value}");
+    }
+    text
 }
 
 fn memory(pilot: &Pilot) -> String {
@@ -102,37 +133,29 @@ fn memory(pilot: &Pilot) -> String {
         ("pilot", nix::unistd::getpid()),
     ];
     let lines = parts.map(|(part, pid)| {
-        let name = format!("backlot_agent_{part}_resident_bytes");
-        let bytes = process::resident_bytes(pid).unwrap_or(0);
-        format!(
-            "# HELP {name} Resident memory of the process.\n# TYPE {name} gauge\n{name} {bytes}\n"
+        let bytes = (String::new(), process::resident_bytes(pid).unwrap_or(0));
+        metric(
+            &format!("agent_{part}_resident_bytes"),
+            "Resident memory of the process.",
+            [bytes],
         )
     });
     lines.concat()
 }
 
 fn volumes(usage: &BTreeMap<String, Usage>) -> String {
-    let mut text = String::new();
-    for (name, help, value) in VOLUMES {
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
-        for (volume, usage) in usage {
-            let _ = writeln!(text, "{name}{{volume=\"{volume}\"}} {}", value(usage));
-        }
-    }
-    text
-}
-
-type VolumeMetric = (&'static str, &'static str, fn(&Usage) -> u64);
-
-const VOLUMES: [VolumeMetric; 2] = [
-    (
-        "backlot_volume_used_bytes",
+    let of = |value: fn(&Usage) -> u64| {
+        usage
+            .iter()
+            .map(move |(volume, it)| (format!("{{volume=\"{volume}\"}}"), value(it)))
+    };
+    metric(
+        "volume_used_bytes",
         "Used of the volume's file system.",
-        |usage| usage.used,
-    ),
-    (
-        "backlot_volume_size_bytes",
+        of(|it| it.used),
+    ) + &metric(
+        "volume_size_bytes",
         "What the engine can use of it at most.",
-        |usage| usage.size,
-    ),
-];
+        of(|it| it.size),
+    )
+}

@@ -193,13 +193,14 @@ impl Pilot {
     }
 
     async fn render_and_start(&self, image: &Image, founding: bool) -> Result<(), String> {
-        let ((settings, generation), durability, members) = {
+        let ((settings, generation), durability, members, listeners) = {
             let state = self.state.borrow();
             let held = state.view.as_ref().ok_or("no cluster view is held")?;
             (
                 state.settings(&self.member.id, &image.manifest),
                 held.view.durability,
                 config::members_key(&held.view),
+                config::Listeners::of(&held.view, &self.member.id, &image.manifest),
             )
         };
         let spools = spool::make(self).await;
@@ -237,6 +238,7 @@ impl Pilot {
                 told: settings.clone(),
                 applied: settings,
                 durability,
+                listeners,
                 applied_generation: generation,
                 members,
                 is_done: under == Order::Fence,

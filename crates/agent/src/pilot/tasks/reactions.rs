@@ -200,7 +200,9 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
     let (wanted, generation) = state.settings(&pilot.member.id, &image.manifest);
     let members = config::members_key(&held.view);
     let durability = held.view.durability;
-    let tls = config::tls(&held.view, &image.manifest).map(|it| it.at(log::unix_seconds()));
+    let started = Some(state.session.listeners.stage);
+    let tls =
+        config::tls(&held.view, &image.manifest, started).map(|it| it.at(log::unix_seconds()));
     let news = members != state.session.members
         || tls != state.session.tls
         || durability != state.session.durability

@@ -132,6 +132,11 @@ impl Pilot {
             address: &self.member.address,
             volume: &state.volume,
             history: state.history,
+            started: state
+                .engine
+                .running
+                .as_ref()
+                .map(|_| state.session.listeners.stage),
             memory_limit: self.member.memory_limit.max(state.raised_memory),
             applied: state
                 .engine

@@ -75,6 +75,8 @@ pub struct Situation<'a> {
     pub memory_limit: u64,
     /// Settings in force.
     pub applied: Option<&'a BTreeMap<String, String>>,
+    /// The stage of TLS in which the engine was started, while it runs.
+    pub started: Option<Stage>,
 }
 
 /// Makes the request; `None` when the view does not know this member.
@@ -141,7 +143,8 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
         config: settings,
         applied_config: situation.applied.cloned(),
         durability: view.durability,
-        tls: config::tls(view, situation.manifest).map_or(Stage::Disabled, |it| it.stage),
+        tls: config::tls(view, situation.manifest, situation.started)
+            .map_or(Stage::Disabled, |it| it.stage),
         accounts: view.accounts.clone(),
         reason: call.reason,
         params,

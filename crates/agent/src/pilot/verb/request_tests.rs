@@ -10,6 +10,7 @@ use backlot_standard::view::{ComponentView, GroupView};
 
 fn member(ordinal: u32, address: &str) -> Member {
     Member {
+        advertised: None,
         id: format!("m-{ordinal}"),
         numeric_id: ordinal + 1,
         name: format!("m-{ordinal}.m.ns.svc"),
@@ -43,6 +44,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         tls: None,
         accounts: vec![],
         sealed: None,
+        monitor: None,
         engine_name: "m-1a".to_owned(),
         groups: vec![GroupView {
             component: "data".to_owned(),
@@ -82,6 +84,7 @@ fn manifest(elections: &str) -> Manifest {
 
 fn request(view: &ClusterView, manifest: &Manifest, call: &Call) -> Option<Request> {
     let situation = Situation {
+        started: None,
         view,
         manifest,
         election: None,
@@ -263,6 +266,7 @@ fn founding_is_said_only_while_the_group_is_not_founded() {
 fn a_member_that_the_view_does_not_know_gets_no_request() {
     let (view, manifest) = (view(None, true), manifest("engine"));
     let situation = Situation {
+        started: None,
         view: &view,
         manifest: &manifest,
         election: None,
@@ -284,6 +288,7 @@ fn an_engine_is_never_told_more_memory_than_its_container_has() {
     // The view says 5.
     for (memory_limit, told) in [(0, 5), (3, 3), (8, 5)] {
         let situation = Situation {
+            started: None,
             view: &view,
             manifest: &manifest,
             election: None,

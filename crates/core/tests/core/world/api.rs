@@ -315,7 +315,11 @@ impl World {
                 let slices = &mut self.objects.slices;
                 slices.retain(|slice| is_other(&slice.metadata.uid));
             }
-            Kind::Volume | Kind::Service | Kind::Budget | Kind::Policy | Kind::Database => {
+            Kind::Service => self
+                .objects
+                .services
+                .retain(|it| it.metadata.uid.as_ref() != Some(&target.uid)),
+            Kind::Volume | Kind::Budget | Kind::Policy | Kind::Database => {
                 panic!("{:?} is never deleted", target.kind)
             }
         }

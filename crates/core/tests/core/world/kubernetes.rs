@@ -29,7 +29,10 @@ pub fn operator(epoch: u64) -> OperatorFacts {
         namespace: "backlot-system".into(),
         agent_image: "registry.example/agent:1".into(),
         cluster_domain: "cluster.local".into(),
-        control_plane: false,
+        exposure: from(
+            json!({"domain": "db.example", "types": ["LoadBalancer", "NodePort", "PodAddress"], "annotationPrefix": "dns/", "annotations": {"cloud/internal": "true"}}),
+        ),
+        ..OperatorFacts::default()
     }
 }
 

@@ -103,7 +103,10 @@ fn operator(connection: &Connection, agents: &MemoryAgents) -> Operator<MemoryAg
             namespace: "backlot-system".to_owned(),
             agent_image: "registry.example/agent:1".to_owned(),
             cluster_domain: "cluster.local".to_owned(),
-            control_plane: false,
+            exposure: from(
+                json!({"domain": "db.example", "types": ["PodAddress"], "annotationPrefix": "dns/"}),
+            ),
+            ..OperatorFacts::default()
         },
     )
 }

@@ -1,6 +1,8 @@
 //! What a manifest must fulfil beyond its types (SPEC §3). Pure; the conformance kit and the
 //! operator use the same check.
 
+mod doors;
+
 use std::collections::BTreeSet;
 
 use crate::binding::{MEMBER_PLACEHOLDERS, PLACEHOLDERS, unknown_placeholders};
@@ -245,19 +247,15 @@ impl Manifest {
                     "must have at most 15 characters",
                 );
             }
-            if port.port == layout::AGENT_PORT || port.port == 0 {
+            if [0, layout::AGENT_PORT, layout::METRICS_PORT].contains(&port.port) {
                 errors.add(
                     format!("ports[{index}].port"),
-                    format!("`{}` is not free; use 1 to 65535 but 7443", port.port),
+                    format!(
+                        "`{}` is not free; use 1 to 65535 but 7443 and 7444",
+                        port.port
+                    ),
                 );
             }
-        }
-        if self
-            .metrics
-            .as_ref()
-            .is_some_and(|metrics| !self.ports.iter().any(|port| port.name == metrics.port))
-        {
-            errors.add("metrics.port", "names no port of this manifest");
         }
     }
 
@@ -383,36 +381,6 @@ impl Manifest {
         // Before 0.2 such a word was text, and an image that has one goes on as it is.
         if self.is_written_for("0.2") {
             self.check_placeholders(errors);
-        }
-    }
-
-    fn check_doors(&self, errors: &mut Errors) {
-        if self.tls.is_none() && self.accounts.is_none() {
-            return;
-        }
-        if !self.is_written_for("0.6") {
-            errors.add("standard", "must be 0.6 or later for `tls` and `accounts`");
-        }
-        if self
-            .secrets
-            .iter()
-            .any(|it| it.name == crate::tls::DIRECTORY)
-        {
-            errors.add(
-                "secrets",
-                "`tls` is where certificates lie; choose another name",
-            );
-        }
-        let purpose = |name| self.port(name).map(|port| port.purpose);
-        if self
-            .tls
-            .as_ref()
-            .is_some_and(|it| purpose(&it.port) != Some(PortPurpose::Client))
-        {
-            errors.add("tls.port", "names no port with `purpose: client`");
-        }
-        for (index, grant) in self.accounts.iter().flat_map(|it| &it.grants).enumerate() {
-            errors.name(&format!("accounts.grants[{index}].kind"), &grant.kind);
         }
     }
 

@@ -1,0 +1,97 @@
+//! `spec.exposure`: what the installation allows, what the engine's clients can use, and that nobody is let in by oversight.
+
+use backlot_api::database::{Exposure, ExposureType, TlsMode};
+use backlot_standard::binding::Told;
+use ipnet::IpNet;
+use kube::ResourceExt as _;
+
+use super::draft::Draft;
+use super::tls;
+use crate::names;
+use crate::reason::{Refusal, refuse};
+use crate::wanted::WantedExposure;
+
+fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
+    let policy = &draft.snapshot.operator.exposure;
+    if policy.domain.is_empty() {
+        return Some("Backlot was installed without a domain for it. Ask for the chart's value exposure.domain".to_owned());
+    }
+    let allowed = &policy.types;
+    (!allowed.contains(&kind)).then(|| format!("this installation allows {allowed:?}"))
+}
+
+fn why_of_no_use(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
+    let manifest = &draft.image.manifest;
+    let engine = &manifest.engine;
+    match manifest.discovery.as_ref()?.by {
+        Told::Name => Some(format!(
+            "{engine} sends its clients to names that exist only inside. Leave the field out"
+        )),
+        Told::Address if kind != ExposureType::PodAddress => Some(format!(
+            "{engine} sends its clients to the addresses of pods. Use PodAddress"
+        )),
+        Told::Address | Told::Advertised => None,
+    }
+}
+
+fn bad_ranges(exposure: &Exposure) -> Vec<String> {
+    let (kind, ranges) = (exposure.kind, &exposure.source_ranges);
+    let why = match (kind, ranges.is_empty()) {
+        (ExposureType::LoadBalancer, true) => "say who may connect, e.g. [10.0.0.0/8]".to_owned(),
+        (ExposureType::NodePort | ExposureType::PodAddress, false) => {
+            format!("with {kind:?} nothing would keep others out. Use a firewall, or LoadBalancer")
+        }
+        _ => {
+            let bad = ranges.iter().enumerate().filter_map(|(index, range)| {
+                let better = range
+                    .parse::<IpNet>()
+                    .map_or("10.0.0.0/8".to_owned(), |it| it.trunc().to_string());
+                (better != *range).then(|| {
+                    format!("sourceRanges[{index}]: `{range}` is no network; use e.g. {better}")
+                })
+            });
+            return bad.collect();
+        }
+    };
+    vec![format!("sourceRanges: {why}")]
+}
+
+pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
+    let Some(exposure) = &draft.spec.exposure else {
+        return vec![];
+    };
+    let kind = exposure.kind;
+    let why = why_not_allowed(draft, kind).or_else(|| why_of_no_use(draft, kind));
+    let all = why
+        .map(|why| format!("type: {kind:?} refused: {why}"))
+        .into_iter()
+        .chain(bad_ranges(exposure));
+    let mut all: Vec<_> = all.map(|why| format!("spec.exposure.{why}")).collect();
+    let mode = tls::wanted(draft).map(|it| it.mode);
+    if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
+        let or = if mode.is_some() { "Required, or " } else { "" };
+        all.push(format!("spec.exposure: passwords and data would leave Kubernetes in clear text. Set spec.tls.mode to {or}Disabled if that is meant"));
+    }
+    all.into_iter()
+        .map(|it| refuse("ExposureRefused", it))
+        .collect()
+}
+
+/// What is wanted. An installation that allows it no longer closes it.
+pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedExposure> {
+    let exposure = draft
+        .spec
+        .exposure
+        .as_ref()
+        .filter(|it| why_not_allowed(draft, it.kind).is_none())?;
+    let (database, domain) = (
+        &draft.snapshot.database,
+        &draft.snapshot.operator.exposure.domain,
+    );
+    Some(WantedExposure {
+        kind: exposure.kind,
+        host: names::external(&database.name_any(), &database.namespace()?, domain),
+        per_member: exposure.per_member || draft.image.manifest.advertised_port().is_some(),
+        source_ranges: exposure.source_ranges.clone(),
+    })
+}

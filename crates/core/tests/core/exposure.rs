@@ -1,0 +1,209 @@
+//! Clients outside are let in as far as it was asked for and allowed, and nothing of it stays afterwards.
+
+use backlot_core::keyring::Keyring;
+use backlot_core::plan::Write;
+use backlot_core::{reconcile, validate};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::world::{Shape, World, from};
+
+fn balancer() -> Value {
+    json!({"exposure": {"type": "LoadBalancer", "perMember": true, "sourceRanges": ["10.0.0.0/8"]}})
+}
+
+fn ready(spec: Value) -> World {
+    let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+    world.edit(spec);
+    world.settle();
+    world
+}
+
+fn service(world: &World, name: &str) -> Value {
+    json!(
+        world
+            .objects
+            .services
+            .iter()
+            .find(|it| it.name_any() == name)
+    )
+}
+
+fn give_balancers(world: &mut World) {
+    for service in &mut world.objects.services {
+        service.status = from(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}));
+    }
+    world.settle();
+}
+
+fn host(world: &World) -> String {
+    format!("orders.{}.db.example", world.database.namespace().unwrap())
+}
+
+#[test]
+fn it_is_ready_when_every_load_balancer_is_there_and_the_certificate_has_the_names() {
+    let mut world = ready(json!({}));
+    world.edit(balancer());
+    world.settle_with_crashes(1);
+    assert!(
+        world
+            .condition("Ready")
+            .starts_with("False ExposurePending"),
+        "{}",
+        world.condition("Ready")
+    );
+    assert!(world.condition("Available").starts_with("True"));
+    give_balancers(&mut world);
+    assert!(world.condition("Ready").starts_with("True"));
+    let host = host(&world);
+    let names = Keyring::of(world.objects.secret.as_deref())
+        .unwrap()
+        .issued
+        .names;
+    assert!(names.contains(&host) && names.contains(&format!("*.{host}")));
+    let annotations = &service(&world, "orders-1")["metadata"]["annotations"];
+    assert_eq!(annotations["dns/hostname"], format!("orders-1.{host}"));
+    assert_eq!(annotations["cloud/internal"], "true");
+    assert_eq!(
+        world.bound("external-uri"),
+        world
+            .bound("uri")
+            .map(|uri| uri.replace(&world.bound("host").unwrap(), &host))
+    );
+    assert_eq!(world.bound("external-password"), None);
+    assert!(world.plan().writes.is_empty());
+}
+
+#[test]
+fn nothing_stays_of_a_member_that_left_or_a_way_that_was_closed() {
+    let mut world = ready(json!({"members": 5}));
+    let (services, binding) = (
+        world.objects.services.len(),
+        world.objects.binding.clone().unwrap().data.clone(),
+    );
+    world.edit(balancer());
+    world.settle();
+    let mut smaller = world.clone();
+    smaller.edit(json!({"members": 3}));
+    smaller.settle();
+    assert_eq!(smaller.objects.services.len(), services + 3);
+    for stopped in [false, true] {
+        let mut world = world.clone();
+        world.edit(json!({"stopped": stopped, "exposure": null}));
+        world.settle_with_crashes(1);
+        assert_eq!(world.objects.services.len(), services);
+        let own = service(&world, "orders");
+        assert!(
+            own["spec"]["type"] == "ClusterIP" && own["spec"]["loadBalancerSourceRanges"].is_null()
+        );
+        assert!(
+            own["metadata"]["annotations"]
+                .as_object()
+                .is_none_or(serde_json::Map::is_empty)
+        );
+        assert!(stopped || world.objects.binding.unwrap().data == binding);
+    }
+}
+
+#[test]
+fn an_installation_that_allows_it_no_longer_closes_it() {
+    let mut snapshot = ready(balancer()).snapshot();
+    snapshot.operator.exposure.types.clear();
+    let validation = validate::validate(&snapshot);
+    assert!(
+        validation.refusals[0]
+            .message
+            .contains("this installation allows []")
+    );
+    let writes = reconcile::plan(&snapshot, &validation).writes;
+    assert!(writes.iter().any(|it| matches!(it, Write::Apply(it) if it.name == "orders" && it.body["spec"]["type"] == "ClusterIP")));
+}
+
+#[test]
+fn it_opens_only_when_clear_text_is_refused() {
+    let mut world = ready(json!({"tls": {"mode": "Disabled"}}));
+    world.edit(json!({"tls": null}));
+    world.edit(balancer());
+    assert!(world.refusals()[0].contains("would leave Kubernetes in clear text"));
+    world.edit(json!({"tls": {"mode": "Required"}}));
+    world.until("it is open", |it| {
+        service(it, "orders")["spec"]["type"] == "LoadBalancer"
+    });
+    assert!(world.condition("Encrypted").starts_with("True"));
+}
+
+#[test]
+fn names_of_pods_lead_to_no_address_that_is_given_up() {
+    let mut world = ready(json!({"exposure": {"type": "PodAddress", "perMember": true}}));
+    let target =
+        |world: &World| service(world, "orders-1")["metadata"]["annotations"]["dns/target"].clone();
+    assert_eq!(target(&world), world.report("orders-1").address);
+    world.edit(json!({"stopped": true}));
+    world.settle();
+    assert_eq!(target(&world), Value::Null);
+}
+
+#[test]
+fn an_engine_that_tells_clients_of_members_is_told_their_names_and_must_confirm_them() {
+    let mut image = Shape::Quorum.with_doors();
+    image.manifest.discovery =
+        from(json!({"by": "advertised", "port": image.manifest.binding.port}));
+    let port = image.manifest.client_port().unwrap().port;
+    let mut world = World::of(image, json!({"members": 3}));
+    world.settle();
+    world.edit(json!({"exposure": {"type": "PodAddress"}}));
+    assert_eq!(
+        world
+            .preview()
+            .steps
+            .iter()
+            .filter(|it| it.why == ["exposure"])
+            .count(),
+        3
+    );
+    let view = world.settle().view.unwrap();
+    assert_eq!(
+        view.members[2].advertised,
+        Some(format!("orders-2.{}:{port}", host(&world)))
+    );
+    assert!(world.condition("Ready").contains("from its next start on"));
+}
+
+#[test]
+fn what_cannot_work_is_refused_by_name() {
+    for (by, exposure, says) in [
+        (
+            None,
+            json!({"type": "LoadBalancer"}),
+            "sourceRanges: say who may connect",
+        ),
+        (
+            None,
+            json!({"type": "LoadBalancer", "sourceRanges": ["10.1.2.3/8"]}),
+            "sourceRanges[0]: `10.1.2.3/8` is no network; use e.g. 10.0.0.0/8",
+        ),
+        (
+            None,
+            json!({"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}),
+            "nothing would keep others out",
+        ),
+        (
+            Some("address"),
+            json!({"type": "NodePort"}),
+            "Use PodAddress",
+        ),
+        (
+            Some("name"),
+            json!({"type": "PodAddress"}),
+            "names that exist only inside",
+        ),
+    ] {
+        let mut image = Shape::Quorum.with_doors();
+        image.manifest.discovery = by.map(|by| from(json!({"by": by})));
+        let refusals = World::of(image, json!({"exposure": exposure})).refusals();
+        assert!(
+            refusals.len() == 1 && refusals[0].contains(says),
+            "{refusals:?}"
+        );
+    }
+}

@@ -1,0 +1,67 @@
+//! Rules of TLS, accounts, discovery and metrics.
+
+use super::Errors;
+use crate::binding::Told;
+use crate::manifest::{Manifest, PortPurpose};
+
+impl Manifest {
+    pub(super) fn check_doors(&self, errors: &mut Errors) {
+        let has_doors = self.tls.is_some() || self.accounts.is_some();
+        if has_doors && !self.is_written_for("0.6") {
+            errors.add("standard", "must be 0.6 or later for `tls` and `accounts`");
+        }
+        if has_doors
+            && self
+                .secrets
+                .iter()
+                .any(|it| it.name == crate::tls::DIRECTORY)
+        {
+            errors.add(
+                "secrets",
+                "`tls` is where certificates lie; choose another name",
+            );
+        }
+        let discovery = self
+            .discovery
+            .as_ref()
+            .filter(|it| it.by == Told::Advertised);
+        let restarts = self.tls.as_ref().is_some_and(|it| !it.restarts.is_empty());
+        if (discovery.is_some() || restarts) && !self.is_written_for("0.7") {
+            errors.add(
+                "standard",
+                "must be 0.7 or later for `tls.restarts` and `discovery.by: advertised`",
+            );
+        }
+        let tls = self.tls.iter().map(|it| ("tls.port", self.port(&it.port)));
+        let advertised = discovery.map(|_| ("discovery.port", self.advertised_port()));
+        for (field, port) in tls.chain(advertised) {
+            if port.is_none_or(|it| it.purpose != PortPurpose::Client) {
+                errors.add(field, "names no port with `purpose: client`");
+            }
+        }
+        for (index, grant) in self.accounts.iter().flat_map(|it| &it.grants).enumerate() {
+            errors.name(&format!("accounts.grants[{index}].kind"), &grant.kind);
+        }
+        self.check_metrics(errors);
+    }
+
+    fn check_metrics(&self, errors: &mut Errors) {
+        let Some(metrics) = &self.metrics else { return };
+        if self.port(&metrics.port).is_none() {
+            errors.add("metrics.port", "names no port of this manifest");
+        }
+        for (index, panel) in metrics.panels.iter().enumerate() {
+            let is_part = |it: char| it.is_ascii_alphanumeric() || it == '_';
+            if !panel
+                .metric
+                .starts_with(|it: char| it.is_ascii_alphabetic())
+                || !panel.metric.chars().all(is_part)
+            {
+                errors.add(
+                    format!("metrics.panels[{index}].metric"),
+                    "must be a name of letters, digits and _",
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+{{- if and .Values.metrics.enabled .Values.metrics.podMonitors }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: backlot-members
+  namespace: {{ .Release.Namespace }}
+  labels: {{ toJson .Values.metrics.labels }}
+spec:
+  namespaceSelector: {{ toJson (ternary (dict "any" true) (dict "matchNames" .Values.watchNamespaces) (empty .Values.watchNamespaces)) }}
+  selector:
+    matchLabels: {app.kubernetes.io/managed-by: backlot}
+  # Who makes many tables or queues does not fill everybody's Prometheus.
+  sampleLimit: 50000
+  podMetricsEndpoints:
+    {{- range $job, $path := dict "backlot-members" "/metrics" "backlot-engines" "/metrics/engine" }}
+    - port: agent-metrics
+      path: {{ $path }}
+      scheme: https
+      followRedirects: false
+      tlsConfig:
+        # Each Database has an authority of its own (ADR 22).
+        insecureSkipVerify: true
+        cert: {secret: {name: backlot-monitor, key: tls.crt}}
+        keySecret: {name: backlot-monitor, key: tls.key}
+      relabelings:
+        - {targetLabel: job, replacement: {{ $job }}}
+        - {targetLabel: database, sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_pod_label_backlot_dev_database], separator: /}
+        - {targetLabel: member, sourceLabels: [__meta_kubernetes_pod_name]}
+        # Not the address, which is another one in each pod.
+        - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+        - {targetLabel: engine, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]}
+        - {targetLabel: component, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]}
+    {{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: backlot-operator
+  namespace: {{ .Release.Namespace }}
+  labels: {{ toJson .Values.metrics.labels }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: backlot-operator}
+  podMetricsEndpoints:
+    - port: http
+      relabelings:
+        - {targetLabel: job, replacement: backlot-operator}
+{{- end }}

@@ -1,0 +1,209 @@
+//! What is beside a cluster: programs in its network, and a machine that is not part of it, with a DNS server.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context as _, Result};
+use backlot_dev_cluster::process::{capture, passed_through, run};
+use backlot_dev_cluster::{Layout, cache, packages};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::cluster::Scene;
+use crate::database::Database;
+
+/// Address of the machine outside.
+pub const MACHINE: &str = "10.0.0.50";
+/// Addresses of load balancers (RFC 5737). Nodes take them by the rules of kube-proxy, as behind a real one that passes packets on.
+const BALANCERS: &str = "192.0.2";
+/// `exposure.domain` of `cargo xtask install`.
+const DOMAIN: &str = "db.test";
+/// The newest that builds with Go 1.26.
+const EXTERNAL_DNS: &str = "v0.21.0";
+
+/// A program in a network namespace. It ends with this value.
+pub struct Daemon(Child);
+
+impl Daemon {
+    /// Starts it; what it says goes into the cluster's logs.
+    pub fn start(cluster: &Layout, name: &str, command: &mut Command) -> Result<Self> {
+        let log = fs::File::create(cluster.logs().join(format!("{name}.log")))?;
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn();
+        Ok(Self(child.with_context(|| format!("start {name}"))?))
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
+
+/// A command whose first argument is the program to run in this network namespace.
+pub fn within(network: &str) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/run/netns/{network}"));
+    command
+}
+
+fn ip(arguments: &str) -> Result<()> {
+    run("ip", arguments.split(' ')).map(drop)
+}
+
+/// A machine on the nodes' wire that knows no route to pods or Services, with BIND, which external-dns keeps.
+pub struct Outside {
+    cluster: Layout,
+    network: String,
+    daemons: Vec<Daemon>,
+    files: TempDir,
+}
+
+impl Outside {
+    /// Makes it, for the Services of a scene.
+    pub fn new(scene: &Scene) -> Result<Self> {
+        packages::ensure(&[("named", "bind9")])?;
+        let cluster = Layout::new(&scene.cluster)?;
+        let (wire, network) = (cluster.network(), format!("{}-outside", cluster.network()));
+        // That of a test that was killed.
+        drop(ip(&format!("-n {wire} link delete outside")));
+        drop(ip(&format!("netns delete {network}")));
+        ip(&format!("netns add {network}"))?;
+        let mut outside = Self {
+            cluster,
+            network: network.clone(),
+            daemons: vec![],
+            files: TempDir::new()?,
+        };
+        let door = outside.cluster.node("node-1")?.address();
+        for arguments in [
+            format!("-n {wire} link add outside type veth peer name eth0 netns {network}"),
+            format!("-n {wire} link set outside master br0 up"),
+            format!("-n {network} address add {MACHINE}/24 dev eth0"),
+            format!("-n {network} link set eth0 up"),
+            format!("-n {network} link set lo up"),
+            format!("-n {network} route add {BALANCERS}.0/24 via {door}"),
+        ] {
+            ip(&arguments)?;
+        }
+        outside.daemons = vec![outside.bind()?, outside.external_dns(scene)?];
+        Ok(outside)
+    }
+
+    fn bind(&self) -> Result<Daemon> {
+        let folder = self.files.path();
+        let zone = format!("$TTL 5\n@ SOA ns admin 1 60 60 60 5\n@ NS ns\nns A {MACHINE}\n");
+        fs::write(folder.join("zone"), zone)?;
+        let settings = format!(
+            r#"options {{ directory "{}"; pid-file none; session-keyfile none; recursion no; dnssec-validation no; listen-on-v6 {{ none; }}; }};
+            controls {{ }};
+            zone "{DOMAIN}" {{ type primary; file "zone"; allow-update {{ any; }}; allow-transfer {{ any; }}; }};"#,
+            folder.display()
+        );
+        fs::write(folder.join("named.conf"), settings)?;
+        Daemon::start(
+            &self.cluster,
+            "named",
+            within(&self.network)
+                .args(["named", "-g", "-c"])
+                .arg(folder.join("named.conf")),
+        )
+    }
+
+    fn external_dns(&self, scene: &Scene) -> Result<Daemon> {
+        let folder = cache()?.join(format!("tools/external-dns-{EXTERNAL_DNS}"));
+        if !folder.join("external-dns").exists() {
+            let mut go = Command::new("go");
+            passed_through(go.env("GOBIN", &folder).env("CGO_ENABLED", "0").args([
+                "install",
+                &format!("sigs.k8s.io/external-dns@{EXTERNAL_DNS}"),
+            ]))?;
+        }
+        let options = format!(
+            "--source=service --namespace={} --annotation-prefix=external-dns.kubernetes.io/ --policy=sync --interval=2s \
+             --txt-owner-id=test --provider=rfc2136 --rfc2136-host={MACHINE} --rfc2136-port=53 --rfc2136-zone={DOMAIN} \
+             --rfc2136-insecure --rfc2136-tsig-axfr --metrics-address=127.0.0.1:0",
+            scene.kubectl.namespace
+        );
+        let mut command = within(&self.cluster.network());
+        command
+            .arg(folder.join("external-dns"))
+            .args(options.split(' '))
+            .arg("--kubeconfig")
+            .arg(self.cluster.kubeconfig());
+        Daemon::start(&self.cluster, "external-dns", &mut command)
+    }
+
+    /// Gives it routes to pods.
+    pub fn route_to_pods(&self) -> Result<()> {
+        let mut nodes = self.cluster.nodes().into_iter();
+        nodes.try_for_each(|node| {
+            ip(&format!(
+                "-n {} route add {} via {}",
+                self.network,
+                node.pods(),
+                node.address()
+            ))
+        })
+    }
+
+    /// Does what a cloud does: each Service that wants a load balancer gets an address.
+    pub fn give_balancers(database: &Database) -> Result<()> {
+        let services = database.kubectl.list(
+            "services",
+            &format!("backlot.dev/database={}", database.name),
+        )?;
+        for (index, service) in services
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it["spec"]["type"] == "LoadBalancer")
+        {
+            let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": format!("{BALANCERS}.{}", index + 1)}]}}});
+            let name = service["metadata"]["name"].as_str().context("no name")?;
+            database.kubectl.run(&[
+                "patch",
+                "service",
+                name,
+                "--subresource=status",
+                "--type=merge",
+                "-p",
+                &status.to_string(),
+            ])?;
+        }
+        Ok(())
+    }
+
+    /// Runs a script with the files of an application's pod, in this machine's network and with its DNS server. The binding is
+    /// the pod's, with the entries `external-…` in the place of the others.
+    pub fn run(&self, application: &Database, script: &str) -> Result<String> {
+        let (kubectl, pod) = (&application.kubectl, application.client_pod());
+        let own = kubectl.run(&["exec", pod, "--", "readlink", "/proc/1/ns/mnt"])?;
+        let mut processes = fs::read_dir("/proc")?.flatten();
+        let process = processes.find(|it| {
+            fs::read_link(it.path().join("ns/mnt")).is_ok_and(|link| link.as_os_str() == own.trim())
+        });
+        let process = process.context("the pod has no process")?.file_name();
+        // Mounts of its own, so that the pod stays as it is.
+        let script = format!(
+            r"echo nameserver {MACHINE} > /tmp/resolver && mount --bind /tmp/resolver /etc/resolv.conf &&
+            outside=$(mktemp -d) && cp -L /bindings/db/* $outside && cd $outside &&
+            for key in external-*; do mv $key ${{key#external-}}; done && mount --bind $outside /bindings/db && {script}"
+        );
+        let mut command = within(&self.network);
+        command
+            .args(["--mount", "--pid", "--target"])
+            .arg(process)
+            .env("PATH", "/usr/local/bin:/usr/bin:/bin");
+        capture(command.args(["unshare", "--mount", "sh", "-c", &script]))
+    }
+}
+
+impl Drop for Outside {
+    fn drop(&mut self) {
+        self.daemons.clear();
+        drop(ip(&format!("netns delete {}", self.network)));
+    }
+}

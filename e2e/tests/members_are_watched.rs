@@ -1,0 +1,244 @@
+//! A real Prometheus reads every member with what the chart makes, and nobody reads without its certificate; every panel of a
+//! type's dashboard has numbers, and alerts fire when they should. The Prometheus operator is not run: its types check the
+//! chart's objects, and this test does its work.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_dev_cluster::process::capture;
+use backlot_dev_cluster::{Layout, packages};
+use backlot_e2e::cluster::{Scene, backlot, profiles, scene};
+use backlot_e2e::database::Database;
+use backlot_e2e::faults::restart_by;
+use backlot_e2e::kubectl::{Kubectl, wait_for};
+use backlot_e2e::outside::{Daemon, within};
+use backlot_e2e::profile::{Profile, checkout};
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+#[test]
+fn prometheus_reads_every_member_and_every_panel_has_numbers() -> Result<()> {
+    for profile in profiles()? {
+        let Some(scene) = scene(&format!("watched-{}", profile.class))? else {
+            return Ok(());
+        };
+        let prometheus = Prometheus::start(&scene)?;
+        watch(&scene, &profile, &prometheus)?;
+        scene.clean_up()?;
+    }
+    Ok(())
+}
+
+fn watch(scene: &Scene, profile: &Profile, prometheus: &Prometheus) -> Result<()> {
+    let database = Database::in_use(scene, "db", profile, 20)?;
+    let (name, members) = (
+        format!("{}/db", scene.kubectl.namespace),
+        profile.members as usize,
+    );
+    for (job, series) in [("members", members), ("engines", members), ("strangers", 0)] {
+        prometheus.has(
+            &format!(r#"up{{job="backlot-{job}", database="{name}"}} == 1"#),
+            series,
+        )?;
+    }
+    prometheus.has(r#"up{job="backlot-strangers"} == 0"#, members)?;
+    prometheus.has("backlot_leader_epoch > 0", 1)?;
+    let dashboard: Value = serde_json::from_str(&backlot(&["dashboard", &profile.class])?)?;
+    fits_its_schema(&dashboard)?;
+    let panels = dashboard["panels"].as_array().context("no panels")?;
+    for panel in panels {
+        let query = panel["targets"][0]["expr"].as_str().context("no query")?;
+        prometheus.has(
+            &query
+                .replace("$database", &name)
+                .replace("$__rate_interval", "1m"),
+            members,
+        )?;
+    }
+    prometheus.has("ALERTS{alertstate='firing'}", 0)?;
+    let member = database.members()?.pop().context("no members")?;
+    for _ in 0..4 {
+        restart_by(&database, &member, "kill -KILL $engine")?;
+    }
+    prometheus.has(&format!("ALERTS{{alertname='BacklotMemberRestartsOften', alertstate='firing', member='{member}'}}"), 1)?;
+    for line in database
+        .kubectl
+        .run(&["logs", &member, "-c", "engine"])?
+        .lines()
+    {
+        let said: Value = serde_json::from_str(line).with_context(|| line.to_owned())?;
+        ensure!(
+            said["database"] == "db" && said["member"] == *member,
+            "{line}"
+        );
+    }
+    println!(
+        "{:<14} {} panels have numbers of {members} members",
+        profile.class,
+        panels.len()
+    );
+    Ok(())
+}
+
+/// Has the makers' own types read it.
+fn fits_its_schema(object: &Value) -> Result<()> {
+    let mut go = Command::new("go");
+    capture(
+        go.current_dir(checkout().join("dev/schemas"))
+            .args(["run", ".", &object.to_string()]),
+    )
+    .map(drop)
+}
+
+struct Prometheus {
+    network: String,
+    _daemon: Daemon,
+    _files: TempDir,
+}
+
+impl Prometheus {
+    fn start(scene: &Scene) -> Result<Self> {
+        packages::ensure(&[("prometheus", "prometheus")])?;
+        let (cluster, files, chart) = (
+            Layout::new(&scene.cluster)?,
+            TempDir::new()?,
+            checkout().join("deploy/chart"),
+        );
+        capture(
+            Command::new("promtool")
+                .args(["test", "rules"])
+                .arg(checkout().join("deploy/alerts-test.yaml")),
+        )?;
+        let mut helm = Command::new("helm");
+        let made = capture(
+            helm.args([
+                "template",
+                "--namespace=backlot-system",
+                "--set=metrics.enabled=true,alerts.enabled=true",
+            ])
+            .arg(&chart),
+        )?;
+        let mut jobs = vec![];
+        for document in serde_norway::Deserializer::from_str(&made) {
+            let object = Value::deserialize(document)?;
+            if object["apiVersion"] != "monitoring.coreos.com/v1" {
+                continue;
+            }
+            fits_its_schema(&object)?;
+            for endpoint in object["spec"]["podMetricsEndpoints"]
+                .as_array()
+                .into_iter()
+                .flatten()
+            {
+                jobs.push(job(
+                    &object["spec"],
+                    endpoint,
+                    (&cluster, &scene.kubectl),
+                    files.path(),
+                )?);
+            }
+        }
+        let mut stranger = jobs.first().context("no PodMonitor")?.clone();
+        stranger["tls_config"] = json!({"insecure_skip_verify": true});
+        let rules = stranger["relabel_configs"]
+            .as_array_mut()
+            .context("no rules")?;
+        rules.push(json!({"target_label": "job", "replacement": "backlot-strangers"}));
+        jobs.push(stranger);
+        for (index, job) in jobs.iter_mut().enumerate() {
+            job["job_name"] = json!(index.to_string());
+        }
+        let often = json!({"scrape_interval": "5s", "evaluation_interval": "5s"});
+        let settings = json!({"global": often, "rule_files": [chart.join("alerts.yaml")], "scrape_configs": jobs});
+        fs::write(files.path().join("prometheus.yml"), settings.to_string())?;
+        let mut command = within(&cluster.network());
+        command.current_dir(files.path());
+        command.args([
+            "prometheus",
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            "--web.listen-address=127.0.0.1:9090",
+        ]);
+        Ok(Self {
+            network: cluster.network(),
+            _daemon: Daemon::start(&cluster, "prometheus", &mut command)?,
+            _files: files,
+        })
+    }
+
+    /// Waits until a query has so many series.
+    fn has(&self, query: &str, series: usize) -> Result<()> {
+        wait_for(
+            &format!("{series} of {query}"),
+            Duration::from_mins(2),
+            || {
+                let ask = [
+                    "promtool",
+                    "query",
+                    "instant",
+                    "-o",
+                    "json",
+                    "http://127.0.0.1:9090",
+                    query,
+                ];
+                let found: Vec<Value> =
+                    serde_json::from_str(&capture(within(&self.network).args(ask))?)?;
+                ensure!(found.len() == series, "{found:?}");
+                Ok(Some(()))
+            },
+        )
+    }
+}
+
+/// The job that the Prometheus operator makes of an endpoint of a `PodMonitor`.
+fn job(
+    spec: &Value,
+    endpoint: &Value,
+    (cluster, own): (&Layout, &Kubectl),
+    folder: &Path,
+) -> Result<Value> {
+    let keep = |label: &str, value: &Value| json!({"action": "keep", "source_labels": [format!("__meta_kubernetes_pod_{label}")], "regex": value});
+    let labels = spec["selector"]["matchLabels"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let mut rules: Vec<_> = labels
+        .map(|(key, value)| {
+            keep(
+                &format!("label_{}", key.replace(['.', '/', '-'], "_")),
+                value,
+            )
+        })
+        .collect();
+    rules.push(keep("container_port_name", &endpoint["port"]));
+    let renamed = endpoint["relabelings"]
+        .to_string()
+        .replace("targetLabel", "target_label")
+        .replace("sourceLabels", "source_labels");
+    rules.extend(serde_json::from_str::<Vec<Value>>(&renamed)?);
+    let discovery = json!({"role": "pod", "kubeconfig_file": cluster.kubeconfig(), "namespaces": {"names": [own.namespace, "backlot-system"]}});
+    let mut job = json!({"kubernetes_sd_configs": [discovery], "relabel_configs": rules});
+    let tls = &endpoint["tlsConfig"];
+    if !tls.is_null() {
+        (job["scheme"], job["metrics_path"]) =
+            (endpoint["scheme"].clone(), endpoint["path"].clone());
+        job["tls_config"]["insecure_skip_verify"] = tls["insecureSkipVerify"].clone();
+        for (field, from) in [
+            ("cert_file", &tls["cert"]["secret"]),
+            ("key_file", &tls["keySecret"]),
+        ] {
+            let (name, key) = (from["name"].as_str().context("no Secret")?, &from["key"]);
+            let template = format!("go-template={{{{index .data {key} | base64decode}}}}");
+            fs::write(
+                folder.join(field),
+                Kubectl::new("backlot-system").run(&["get", "secret", name, "-o", &template])?,
+            )?;
+            job["tls_config"][field] = json!(field);
+        }
+    }
+    Ok(job)
+}
