@@ -1,24 +1,32 @@
 # Rules for Prometheus; what to do is in docs/runbook.md. Every replica of the operator tells all.
+# Jobs are named, since an engine can serve metrics of any name.
 groups:
   - name: backlot-service
     rules:
       - alert: BacklotNobodyCanWrite
-        expr: max by (database) (backlot_database_unavailable{reason!~"Restoring|Loading"})
+        expr: max by (database) (backlot_database_unavailable{job="backlot-operator", reason!~"Restoring|Loading"})
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Nobody can write to {{ $labels.database }}: see its condition Available."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+      - alert: BacklotDatabaseNotReady
+        expr: max by (database) (backlot_database_unready{job="backlot-operator", reason!~"Stopped|AwaitsApproval|Restoring|Loading"})
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.database }} has not been ready for an hour: see its condition Ready."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       # It is renewed with a third of its time left: with a duration below 22d this fires for nothing.
       - alert: BacklotCertificateEnds
-        expr: max by (database) (backlot_database_certificate_expiration_timestamp_seconds) - time() < 7 * 86400
+        expr: max by (database) (backlot_database_certificate_expiration_timestamp_seconds{job="backlot-operator"}) - time() < 7 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.database }} ends within a week, and is not renewed."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotOperatorAway
-        expr: absent(backlot_leader_epoch > 0)
+        expr: absent(backlot_leader_epoch{job="backlot-operator"} > 0)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -29,55 +37,60 @@ groups:
     rules:
       - alert: BacklotVolumeFillsUp
         expr: >-
-          predict_linear(backlot_volume_used_bytes[1h], 4 * 3600) > backlot_volume_size_bytes
-          and backlot_volume_used_bytes > backlot_volume_size_bytes / 2
+          (predict_linear(backlot_volume_used_bytes{job="backlot-members"}[1h], 4 * 3600) > backlot_volume_size_bytes
+          and backlot_volume_used_bytes > 0.5 * backlot_volume_size_bytes)
+          or backlot_volume_used_bytes{job="backlot-members"} > 0.95 * backlot_volume_size_bytes
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Volume {{ $labels.volume }} of {{ $labels.member }} in {{ $labels.database }} is full within four hours."
+          summary: "Volume {{ $labels.volume }} of {{ $labels.member }} in {{ $labels.database }} is full, or will be within four hours."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
-      # Positions have a unit of each engine's own; time is the same for all.
+      # Positions have a unit of each engine's own; time is the same for all. Some engines begin a term at a multiple of 2^32,
+      # of which followers hear only with the next write.
       - alert: BacklotMemberBehind
         expr: >-
-          backlot_engine_position < on (database, component, history) group_left
-          max by (database, component, history) (backlot_engine_position offset 5m)
-        for: 5m
+          backlot_engine_position{job="backlot-members"} < on (database, component) group_left
+          max by (database, component) (
+            backlot_engine_position{job="backlot-members"} offset 5m
+            and backlot_engine_writable offset 5m == 1
+            and backlot_engine_position offset 5m % 2^32 != 0)
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} in {{ $labels.database }} lacks what others had five minutes ago."
+          summary: "{{ $labels.member }} in {{ $labels.database }} lacks what was written five minutes ago."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotMemberRestartsOften
         expr: >-
-          changes(backlot_engine_start_time_seconds[30m]) > 3
-          or increase(backlot_engine_crashes_total[30m]) > 3
+          changes(backlot_engine_start_time_seconds{job="backlot-members"}[30m]) > 3
+          or increase(backlot_engine_crashes_total{job="backlot-members"}[30m]) > 3
         labels: {severity: warning}
         annotations:
           summary: "The engine of {{ $labels.member }} in {{ $labels.database }} starts again and again."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
-      - alert: BacklotMemberNotReady
-        expr: max by (database, member) (backlot_engine_ready or up{job="backlot-members"} == 0) == 0
-        for: 15m
+      - alert: BacklotMemberNotScraped
+        expr: max by (database, member, job) (up{job=~"backlot-(members|engines)"}) == 0
+        for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} in {{ $labels.database }} does not serve, or cannot be scraped."
+          summary: "{{ $labels.member }} in {{ $labels.database }} gives the job {{ $labels.job }} no metrics."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
   - name: backlot-backups
     rules:
       - alert: BacklotDatabaseNotProtected
-        expr: max by (database) (backlot_database_unprotected{reason!="VerificationFailed"})
+        expr: max by (database) (backlot_database_unprotected{job="backlot-operator", reason!="VerificationFailed"})
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.database }} is not protected: see its condition Protected."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotBackupFailedItsTrial
-        expr: max by (database) (backlot_database_unprotected{reason="VerificationFailed"})
+        expr: max by (database) (backlot_database_unprotected{job="backlot-operator", reason="VerificationFailed"})
         labels: {severity: critical}
         annotations:
           summary: "A backup of {{ $labels.database }} could not be restored."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotLogBehind
-        expr: max by (database) (backlot_database_unprotected{reason="LogBehind"})
+        expr: max by (database) (backlot_database_unprotected{job="backlot-operator", reason="LogBehind"})
         for: 10m
         labels: {severity: critical}
         annotations:

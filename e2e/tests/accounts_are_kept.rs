@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Scene, profiles, scene};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::knocker::Knocker;
-use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::load::Load;
 use backlot_standard::accounts::{Access, Grant};
 use serde_json::json;
@@ -31,6 +31,13 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
 
         rotate(&writer, &knocker)?;
 
+        knocker.unharmed("another operator", || {
+            let operator = Kubectl::new("backlot-system");
+            operator.run(&["rollout", "restart", "deployment/backlot-operator"])?;
+            operator.run(&["rollout", "status", "deployment/backlot-operator"])?;
+            // That it is ready shows that the new one has looked at all.
+            account(&scene, &load.database, "later", read).map(drop)
+        })?;
         load.order("restart", &[])?;
         writer.write(31, 40)?;
         reader.verify(1, 40)?;

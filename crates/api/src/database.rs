@@ -35,8 +35,8 @@ pub use crate::tls::{Rotation, Tls, TlsMode, TlsStatus};
         .message("metadata.name: at most 32 characters, because members' names are made from it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z][-a-z0-9]*$')")
         .message("metadata.name: a letter first, then a-z, 0-9 and -, because its Service has the same name"),
-    validation = Rule::new("!self.metadata.name.matches('-(ro|members|cluster|binding)$')")
-        .message("metadata.name: the endings -ro, -members, -cluster and -binding belong to a Database's own Services and Secrets"),
+    validation = Rule::new("!self.metadata.name.matches('-(ro|members|cluster|binding|[0-9]+-external)$')")
+        .message("metadata.name: the endings -ro, -members, -cluster, -binding and -NUMBER-external belong to a Database's own Services and Secrets"),
     scale(
         spec_replicas_path = ".spec.members",
         status_replicas_path = ".status.members",

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
@@ -64,6 +64,10 @@ pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Resul
 
 /// Sets `spec.stopped`, and waits until it holds.
 pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<()> {
+    ensure!(
+        !named.get(&client).await?.spec.paused,
+        "spec.paused is set. Unset it first; nothing was changed"
+    );
     let patch = Patch::Merge(json!({"spec": {"stopped": stopped.then_some(true)}}));
     let api = named.api::<Database>(&client);
     let edited = api
@@ -73,7 +77,12 @@ pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<
         edited.spec.stopped == stopped,
         "the cluster knows no spec.stopped; apply the chart's crds/"
     );
-    wait(client, named).await
+    let name = named.database.clone();
+    let outcome = wait(client, named).await;
+    if stopped {
+        return outcome.inspect(|()| println!("{name} is stopped"));
+    }
+    outcome.with_context(|| format!("{name} starts, by the spec that was accepted last"))
 }
 
 /// Waits until the Database is as its spec says.

@@ -7,6 +7,7 @@ use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::{self, Recorded};
 use backlot_core::names;
+use backlot_core::quantity::{self, show_bytes};
 use backlot_core::snapshot::ExposurePolicy;
 use backlot_core::snapshot::{Answers, Objects, Observed, OperatorFacts, Snapshot};
 use backlot_core::validate;
@@ -206,6 +207,7 @@ async fn plan(
         .map(|(name, it)| (name.clone(), it.used_bytes))
         .collect();
     report.notes.extend(missing_class(client, &database).await);
+    report.notes.extend(too_small(&database, &inspections));
     let rests = database.spec.paused || database.spec.stopped;
     report.notes.extend(
         rests.then(|| "It is paused or stopped: the plan begins when it goes on.".to_owned()),
@@ -236,6 +238,23 @@ async fn plan(
         ) = (held.changes, held.point_of_no_return, Some(held.hash));
     }
     Ok(report)
+}
+
+/// Not a refusal: a copy may need less than its source uses.
+fn too_small(database: &Database, inspections: &Inspections) -> Option<String> {
+    let spec = &database.spec;
+    let has_one_size = spec.storage.auto_grow.is_none()
+        && spec.components.values().all(|it| it.storage_size.is_none());
+    let size = quantity::bytes(spec.storage.size.as_ref()?).filter(|_| has_one_size)?;
+    let used = inspections
+        .values()
+        .map(|it| it.used_bytes)
+        .max()
+        .filter(|used| *used > size)?;
+    let (used, size) = (show_bytes(used >> 20 << 20), show_bytes(size));
+    Some(format!(
+        "A MEMBER USES {used}, which may not fit into volumes of {size}."
+    ))
 }
 
 /// Not a refusal: volumes that were made by hand need no class, and not everybody may look.

@@ -14,7 +14,7 @@ pub(crate) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, String>
     let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
     let next = cron
         .find_next_occurrence(&then, false)
-        .map_err(|error| error.to_string())?;
+        .map_err(|_| "that time never comes")?;
     Timestamp::from_second(next.timestamp()).map_err(|error| error.to_string())
 }
 

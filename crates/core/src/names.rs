@@ -76,6 +76,11 @@ pub fn read_only_service(database: &str) -> String {
     format!("{database}-ro")
 }
 
+/// Service that leads clients outside to one member. No Database has such a name.
+pub fn member_service(member: &str) -> String {
+    format!("{member}-external")
+}
+
 /// Secret with the cluster's keys, certificates and generated credentials.
 pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")

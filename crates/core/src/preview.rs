@@ -299,7 +299,11 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
     let differ = |what: &str, from: String, to: String| {
         (from != to).then(|| format!("{what} {from} → {to}"))
     };
-    let text = |value: Option<&String>| value.map_or("default", String::as_str).to_owned();
+    let text = |value: Option<&String>| {
+        value
+            .map_or("default", |it| if it.is_empty() { "\"\"" } else { it })
+            .to_owned()
+    };
     let several = wanted.components.iter().filter(|it| it.members > 0).count() > 1;
     for to in &wanted.components {
         let Some(from) =

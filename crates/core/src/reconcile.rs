@@ -26,7 +26,10 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
     }
     let mut plan = match &validation.followed {
         Some(wanted) => follow(snapshot, wanted),
-        None => Plan::untouched(snapshot),
+        None => Plan {
+            writes: exposure::close_what_is_forbidden(snapshot),
+            ..Plan::untouched(snapshot)
+        },
     };
     if let Some(held) = &validation.held {
         // Also in the place of an upgrade's last step: one plan is shown at a time.
@@ -100,6 +103,8 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
 /// Records stay as they are, and members keep the view that they hold, settings included.
 fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut plan: Plan) -> Plan {
     let rest = if wanted.paused {
+        plan.writes
+            .extend(exposure::close_what_is_forbidden(snapshot));
         paused(
             "Paused",
             "spec.paused is set: the operator observes and keeps routes, and changes nothing else",

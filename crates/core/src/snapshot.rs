@@ -167,6 +167,13 @@ pub struct ExposurePolicy {
     pub annotations: BTreeMap<String, String>,
 }
 
+impl ExposurePolicy {
+    /// Whether a Database may be exposed so.
+    pub fn allows(&self, kind: ExposureType) -> bool {
+        !self.domain.is_empty() && self.types.contains(&kind)
+    }
+}
+
 /// Something to ask before a decision can be made. Reads only; asked in the same pass.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {

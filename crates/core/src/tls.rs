@@ -29,6 +29,16 @@ pub(crate) fn goal(mode: TlsMode) -> Stage {
     }
 }
 
+/// Whether every member has confirmed the mode; those of a new cluster begin with it.
+pub(crate) fn is_in_force(snapshot: &Snapshot, tls: &WantedTls) -> bool {
+    let status = snapshot.database.status.as_ref();
+    let is_founded = status.iter().flat_map(|it| &it.groups).any(|it| it.founded);
+    let is_applied = status
+        .and_then(|it| it.tls.as_ref())
+        .is_some_and(|it| it.applied);
+    tls.stage == goal(tls.mode) && (is_applied || !is_founded)
+}
+
 /// The next stage on the way to `goal`. To take more is always safe; all else needs the word of every member.
 fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
     match stage {

@@ -263,6 +263,7 @@ impl<K: Resource + Clone> Cache<K> {
             .or_else(|| other_group(groups, object, None))
     }
 
+    /// Comes before anything else is done with an object: it may be what gives it its group.
     fn slim(&self, mut object: K) -> Arc<K> {
         object.meta_mut().managed_fields = None;
         (self.rules.slim)(&mut object);
@@ -273,11 +274,11 @@ impl<K: Resource + Clone> Cache<K> {
     /// that the watch brings no news of it. Only while `before` is what is known: then nothing was
     /// missed, and an object that is gone stays gone.
     pub fn advance(&self, before: &K, after: K) {
+        let after = self.slim(after);
         let Some(key) = self.group_of(&after) else {
             return;
         };
         let version = before.meta().resource_version.as_ref();
-        let after = self.slim(after);
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let group = state.groups.get_mut(&key);
         if let Some(known) = group.and_then(|group| group.get_mut(&after.name_any()))
@@ -323,6 +324,7 @@ impl<K: Resource + Clone> Cache<K> {
                 iter::once(key).chain(former).collect()
             }
             Event::Delete(object) => {
+                let object = self.slim(object);
                 let Some(key) = self.group_in(&state.groups, &object) else {
                     return vec![];
                 };
@@ -336,9 +338,8 @@ impl<K: Resource + Clone> Cache<K> {
                 vec![]
             }
             Event::InitApply(object) => {
-                let arriving = state.arriving.get_mut(scope);
+                let (object, arriving) = (self.slim(object), state.arriving.get_mut(scope));
                 if let (Some(key), Some(arriving)) = (self.group_of(&object), arriving) {
-                    let object = self.slim(object);
                     let group = arriving.entry(key).or_default();
                     group.insert(object.name_any(), object);
                 }

@@ -169,3 +169,15 @@ fn an_object_with_another_label_leaves_its_former_group() {
     assert_eq!(touched.len(), 1);
     assert_eq!(cache.all().len(), 0);
 }
+
+#[test]
+fn an_object_that_gets_its_group_by_slimming_has_it_in_a_list_as_in_a_watch() {
+    let label = |it: &mut ConfigMap| drop(it.labels_mut().insert("of".into(), "group".into()));
+    let cache = Cache::new(Rules::whole(Grouping::Label("of")).slimmed(label));
+    let mut liar = object("a", "liar", "1");
+    liar.labels_mut().insert("of".into(), "other".into());
+    let touched = list(&cache, "", &[object("a", "x", "1"), liar.clone()]);
+    assert_eq!(cache.group(&touched[0]).len(), 2);
+    assert_eq!(cache.take("", Event::Delete(liar)), touched);
+    assert_eq!(cache.group(&touched[0]).len(), 1);
+}

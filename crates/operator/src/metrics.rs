@@ -64,6 +64,8 @@ pub struct Metrics {
     pub backup_times: Family<OwnLabels, Gauge>,
     /// Databases in which nobody can write, by reason.
     pub unavailable: Family<OwnLabels, Gauge>,
+    /// Databases that are not ready, by reason.
+    pub unready: Family<OwnLabels, Gauge>,
     /// Unix seconds at which the certificate of each Database ends, with its mode.
     pub certificate_ends: Family<OwnLabels, Gauge>,
     /// Passes by kind and outcome.
@@ -87,6 +89,7 @@ impl Default for Metrics {
             unprotected: Family::default(),
             backup_times: Family::default(),
             unavailable: Family::default(),
+            unready: Family::default(),
             certificate_ends: Family::default(),
             passes: Family::default(),
             requests: Family::default(),
@@ -142,8 +145,13 @@ impl Default for Metrics {
 
 impl Metrics {
     /// What is told of single Databases: name, help, and the numbers.
-    pub fn of_each_database(&self) -> [(&'static str, &'static str, &Family<OwnLabels, Gauge>); 4] {
+    pub fn of_each_database(&self) -> [(&'static str, &'static str, &Family<OwnLabels, Gauge>); 5] {
         [
+            (
+                "database_unready",
+                "1 for each Database whose Ready condition is not true",
+                &self.unready,
+            ),
             (
                 "database_unprotected",
                 "1 for each Database whose Protected condition is false",

@@ -105,6 +105,13 @@ fn count_service(metrics: &Metrics, database: &Database) {
             .get_or_create(&own(database, "reason", &it.reason))
             .set(1);
     }
+    let ready = labels(database);
+    if ready.ready != "True" {
+        metrics
+            .unready
+            .get_or_create(&own(database, "reason", &ready.reason))
+            .set(1);
+    }
     if let Some((mode, end)) = status
         .tls
         .as_ref()
@@ -195,6 +202,7 @@ mod tests {
             &[Arc::new(serde_json::from_value(database).unwrap())],
         );
         for line in [
+            r#"backlot_database_unready{database="shop/orders",reason="New"} 1"#,
             r#"backlot_database_unavailable{database="shop/orders",reason="NoQuorum"} 1"#,
             r#"backlot_database_certificate_expiration_timestamp_seconds{database="shop/orders",mode="Required"} 1767225600"#,
             r#"backlot_database_unprotected{database="shop/orders",reason="LogBehind"} 1"#,

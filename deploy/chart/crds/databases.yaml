@@ -263,6 +263,30 @@ spec:
                 - Async
                 nullable: true
                 type: string
+              exposure:
+                description: How clients outside Kubernetes get in; they do not when absent.
+                nullable: true
+                properties:
+                  perMember:
+                    description: Whether each member gets a name, too. Types whose clients need that always do.
+                    type: boolean
+                  sourceRanges:
+                    description: Who gets through a load balancer, e.g. 10.0.0.0/8; 0.0.0.0/0 is everybody.
+                    items:
+                      maxLength: 43
+                      type: string
+                    maxItems: 64
+                    type: array
+                  type:
+                    description: What the names lead to.
+                    enum:
+                    - LoadBalancer
+                    - NodePort
+                    - PodAddress
+                    type: string
+                required:
+                - type
+                type: object
               members:
                 description: |-
                   Members of each group, of every component that a cluster always has; the type's default when
@@ -858,6 +882,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              externalAddress:
+                description: Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
+                nullable: true
+                type: string
               groups:
                 description: Groups and their members.
                 items:
@@ -1323,8 +1351,8 @@ spec:
           rule: self.metadata.name.size() <= 32
         - message: 'metadata.name: a letter first, then a-z, 0-9 and -, because its Service has the same name'
           rule: self.metadata.name.matches('^[a-z][-a-z0-9]*$')
-        - message: 'metadata.name: the endings -ro, -members, -cluster and -binding belong to a Database''s own Services and Secrets'
-          rule: '!self.metadata.name.matches(''-(ro|members|cluster|binding)$'')'
+        - message: 'metadata.name: the endings -ro, -members, -cluster, -binding and -NUMBER-external belong to a Database''s own Services and Secrets'
+          rule: '!self.metadata.name.matches(''-(ro|members|cluster|binding|[0-9]+-external)$'')'
     served: true
     storage: true
     subresources:

@@ -17,10 +17,10 @@ ports:
 metrics:
   port: metrics
   panels:
-    - {title: Connections, metric: num_alive_connections}
-    - {title: Requests that wait, metric: outstanding_requests}
-    - {title: Mean latency, metric: avg_latency, unit: milliseconds}
-    - {title: Nodes, metric: znode_count}
+    - {title: Connections, metric: zookeeper_NumAliveConnections}
+    - {title: Requests that wait, metric: zookeeper_OutstandingRequests}
+    - {title: Mean latency, metric: zookeeper_AvgRequestLatency, unit: milliseconds}
+    - {title: Nodes, metric: zookeeper_NodeCount}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: super}, {name: peer}]
 binding:

@@ -47,11 +47,15 @@ pub fn services(wanted: &Wanted, is_open: bool) -> Vec<Object> {
             service
         }));
     } else {
-        let cluster = if is_open { &wanted.cluster_uid } else { "none" };
-        let selector = json!({CLUSTER_UID: cluster, COMPONENT: wanted.manifest.bound_component()});
+        let selector = json!({CLUSTER_UID: cluster(wanted, is_open), COMPONENT: wanted.manifest.bound_component()});
         services.push(service(names::service(&wanted.name), selector));
     }
     services
+}
+
+/// What a Service selects pods by. It matches none unless it `is_open`.
+fn cluster(wanted: &Wanted, is_open: bool) -> &str {
+    if is_open { &wanted.cluster_uid } else { "none" }
 }
 
 /// The Service of one member, for clients outside. They find it also while it is not ready, as those inside do.
@@ -59,13 +63,14 @@ pub(crate) fn member_service(
     wanted: &Wanted,
     group: &GroupStatus,
     member: &MemberRecord,
+    is_open: bool,
 ) -> Object {
     let (shard, ordinal) = (group.shard.to_string(), member.ordinal.to_string());
-    let selector = json!({CLUSTER_UID: wanted.cluster_uid, COMPONENT: group.component, SHARD: shard, ORDINAL: ordinal});
+    let selector = json!({CLUSTER_UID: cluster(wanted, is_open), COMPONENT: group.component, SHARD: shard, ORDINAL: ordinal});
     let spec = json!({"type": "ClusterIP", "ports": ports(wanted), "selector": selector, "publishNotReadyAddresses": true});
     let mut body = json!({"metadata": meta(wanted), "spec": spec});
     body["metadata"]["labels"][ORDINAL] = json!(ordinal);
-    Object::new(Kind::Service, &member.name, body)
+    Object::new(Kind::Service, names::member_service(&member.name), body)
 }
 
 /// Whether applications must find a leader.

@@ -81,12 +81,12 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
 
 /// What clients outside wait for is told when all else is ready.
 fn note_exposure(
-    exposed: Option<Result<String, String>>,
+    exposed: exposure::Verdict,
     status: &mut DatabaseStatus,
     verdicts: &mut [Verdict],
 ) {
-    status.external_address = exposed.clone().and_then(Result::ok);
-    let (Some(Err(why)), [ready, progressing, ..]) = (exposed, verdicts) else {
+    status.external_address = exposed.address;
+    let (Some(why), [ready, progressing, ..]) = (exposed.awaited, verdicts) else {
         return;
     };
     if !ready.is_true {
@@ -164,8 +164,13 @@ fn followed(
         work: first(ActivityKind::Working).or(unplanned.as_ref()),
     };
     let counts = format!("{ready} of {wants} members are ready");
-    let ready_now = verdict::ready(is_complete, &counts, &unhealthy, course, &available);
-    let summary = verdict::summary(&ready_now, &unhealthy, course, &available);
+    // Or people would expect the edit in the window, for which an earlier one waits.
+    let work = course
+        .work
+        .filter(|it| !is_held || it.reason != "WindowClosed");
+    let told = Course { work, ..course };
+    let ready_now = verdict::ready(is_complete, &counts, &unhealthy, told, &available);
+    let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
     let verdicts = vec![
         ready_now,
         verdict::progressing(course),

@@ -13,11 +13,23 @@ use crate::wanted::WantedExposure;
 
 fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     let policy = &draft.snapshot.operator.exposure;
-    if policy.domain.is_empty() {
-        return Some("Backlot was installed without a domain for it. Ask for the chart's value exposure.domain".to_owned());
-    }
-    let allowed = &policy.types;
-    (!allowed.contains(&kind)).then(|| format!("this installation allows {allowed:?}"))
+    (!policy.allows(kind)).then(|| match &*policy.domain {
+        "" => "Backlot was installed without a domain for it. Ask for the chart's value exposure.domain".to_owned(),
+        _ => format!("this installation allows {:?}", policy.types),
+    })
+}
+
+/// Whether a way that may be open already lets in more than it did.
+fn is_widened(draft: &Draft<'_>, new: &Exposure) -> bool {
+    let status = draft.snapshot.database.status.as_ref();
+    let old = status.and_then(|it| it.accepted_spec.as_ref()?.exposure.as_ref());
+    old.is_some_and(|old| {
+        let has_more = new
+            .source_ranges
+            .iter()
+            .any(|it| !old.source_ranges.contains(it));
+        old.kind != new.kind || has_more || new.per_member && !old.per_member
+    })
 }
 
 fn why_of_no_use(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
@@ -67,7 +79,14 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         .into_iter()
         .chain(bad_ranges(exposure));
     let mut all: Vec<_> = all.map(|why| format!("spec.exposure.{why}")).collect();
-    let mode = tls::wanted(draft).map(|it| it.mode);
+    let tls = tls::wanted(draft);
+    let mode = tls.as_ref().map(|it| it.mode);
+    let is_on_its_way = tls.is_some_and(|it| {
+        it.mode == TlsMode::Required && !crate::tls::is_in_force(draft.snapshot, &it)
+    });
+    if is_on_its_way && is_widened(draft, exposure) {
+        all.push("spec.exposure: members still take clear text. Change this when the condition Encrypted is true".to_owned());
+    }
     if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
         let or = if mode.is_some() { "Required, or " } else { "" };
         all.push(format!("spec.exposure: passwords and data would leave Kubernetes in clear text. Set spec.tls.mode to {or}Disabled if that is meant"));

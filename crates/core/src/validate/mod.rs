@@ -70,7 +70,13 @@ pub struct Validation {
 /// changed.
 pub fn validate(snapshot: &Snapshot) -> Validation {
     let refused = |refusals| Validation {
-        followed: accepted(snapshot),
+        // Who closes a door is not held up by a mistake elsewhere.
+        followed: accepted(snapshot).map(|it| Wanted {
+            exposure: it
+                .exposure
+                .filter(|_| snapshot.database.spec.exposure.is_some()),
+            ..it
+        }),
         refusals,
         held: None,
         approved: None,

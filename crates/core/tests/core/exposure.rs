@@ -1,7 +1,6 @@
 //! Clients outside are let in as far as it was asked for and allowed, and nothing of it stays afterwards.
 
 use backlot_core::keyring::Keyring;
-use backlot_core::plan::Write;
 use backlot_core::{reconcile, validate};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -61,7 +60,7 @@ fn it_is_ready_when_every_load_balancer_is_there_and_the_certificate_has_the_nam
         .issued
         .names;
     assert!(names.contains(&host) && names.contains(&format!("*.{host}")));
-    let annotations = &service(&world, "orders-1")["metadata"]["annotations"];
+    let annotations = &service(&world, "orders-1-external")["metadata"]["annotations"];
     assert_eq!(annotations["dns/hostname"], format!("orders-1.{host}"));
     assert_eq!(annotations["cloud/internal"], "true");
     assert_eq!(
@@ -106,17 +105,57 @@ fn nothing_stays_of_a_member_that_left_or_a_way_that_was_closed() {
 }
 
 #[test]
-fn an_installation_that_allows_it_no_longer_closes_it() {
-    let mut snapshot = ready(balancer()).snapshot();
-    snapshot.operator.exposure.types.clear();
-    let validation = validate::validate(&snapshot);
-    assert!(
-        validation.refusals[0]
-            .message
-            .contains("this installation allows []")
-    );
-    let writes = reconcile::plan(&snapshot, &validation).writes;
-    assert!(writes.iter().any(|it| matches!(it, Write::Apply(it) if it.name == "orders" && it.body["spec"]["type"] == "ClusterIP")));
+fn an_installation_that_allows_it_no_longer_closes_it_also_for_who_pauses() {
+    for paused in [false, true] {
+        let mut world = ready(balancer());
+        world.edit(json!({"paused": paused}));
+        let mut snapshot = world.snapshot();
+        snapshot.operator.exposure.types.clear();
+        let validation = validate::validate(&snapshot);
+        assert!(
+            validation.refusals[0]
+                .message
+                .contains("this installation allows []")
+        );
+        for write in reconcile::plan(&snapshot, &validation).writes {
+            world.write(&snapshot.database, &write);
+        }
+        assert_eq!(service(&world, "orders")["spec"]["type"], "ClusterIP");
+        assert!(service(&world, "orders-0-external").is_null());
+    }
+}
+
+#[test]
+fn a_mistake_elsewhere_keeps_no_door_open() {
+    let mut world = ready(balancer());
+    world.edit(json!({"exposure": null, "config": {"no-such": "1"}}));
+    world.settle();
+    assert_eq!(service(&world, "orders")["spec"]["type"], "ClusterIP");
+}
+
+#[test]
+fn it_gets_no_wider_while_members_still_take_clear_text() {
+    let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": {"type": "PodAddress"}}));
+    world.edit(json!({"tls": {"mode": "Required"}}));
+    world.step();
+    world.edit(balancer());
+    assert!(world.refusals()[0].contains("members still take clear text"));
+    world.until("it is wider", |it| {
+        service(it, "orders")["spec"]["type"] == "LoadBalancer"
+    });
+    assert!(world.condition("Encrypted").starts_with("True"));
+}
+
+#[test]
+fn no_address_is_told_that_no_member_has_served() {
+    let mut world = ready(json!({}));
+    world.edit(json!({"stopped": true, "exposure": {"type": "PodAddress"}}));
+    world.settle();
+    let told = |world: &World| world.database.status.clone().unwrap().external_address;
+    assert_eq!(told(&world), None);
+    world.edit(json!({"stopped": false}));
+    world.settle();
+    assert!(told(&world).unwrap().starts_with(&host(&world)));
 }
 
 #[test]
@@ -135,8 +174,9 @@ fn it_opens_only_when_clear_text_is_refused() {
 #[test]
 fn names_of_pods_lead_to_no_address_that_is_given_up() {
     let mut world = ready(json!({"exposure": {"type": "PodAddress", "perMember": true}}));
-    let target =
-        |world: &World| service(world, "orders-1")["metadata"]["annotations"]["dns/target"].clone();
+    let target = |world: &World| {
+        service(world, "orders-1-external")["metadata"]["annotations"]["dns/target"].clone()
+    };
     assert_eq!(target(&world), world.report("orders-1").address);
     world.edit(json!({"stopped": true}));
     world.settle();

@@ -227,3 +227,19 @@ fn a_setting_orders_members_also_when_they_get_new_pods_with_it() {
     world.settle();
     assert_eq!(world.stopped[0], "orders-0");
 }
+
+#[test]
+fn a_closed_window_does_not_hide_that_a_later_edit_waits_for_an_approval() {
+    let mut world = world(Shape::Quorum, 3);
+    let window = json!({"schedule": "0 2 * * *", "duration": "1h"});
+    world.edit(json!({"changes": {"window": window}, "resources": {"memory": "3Gi"}}));
+    world.settle();
+    world.edit(json!({"changes": {"approval": "Manual"}, "resources": {"memory": "4Gi"}}));
+    world.settle();
+    assert!(world.condition("Ready").starts_with("False AwaitsApproval"));
+    assert!(
+        world
+            .condition("Progressing")
+            .starts_with("True WindowClosed")
+    );
+}

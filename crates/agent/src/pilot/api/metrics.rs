@@ -1,5 +1,5 @@
 //! `GET /metrics`: the agent's own numbers as Prometheus text. Invariant: no label carries anything
-//! but fixed words, the manifest's, and digests.
+//! but fixed words and the manifest's.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use backlot_standard::status::EnginePhase;
 
 use crate::pilot::Pilot;
 use crate::pilot::state::Usage;
-use crate::{hex, process};
+use crate::process;
 
 impl Pilot {
     /// The numbers as text.
@@ -96,17 +96,10 @@ impl Pilot {
         let position = state
             .role
             .as_ref()
-            .and_then(|it| it.value.position.as_ref())
-            .map(|it| {
-                let history = ring::digest::digest(&ring::digest::SHA256, it.history.as_bytes());
-                (
-                    format!("{{history=\"{:.8}\"}}", hex::encode(history.as_ref())),
-                    it.offset,
-                )
-            });
+            .and_then(|it| Some((String::new(), it.value.position.as_ref()?.offset)));
         text += &metric(
             "engine_position",
-            "How far its data is; only those of one history compare.",
+            "How far its data is, in a unit of the engine's.",
             position,
         );
         text + &memory(self) + &volumes(&state.usage)

@@ -218,7 +218,7 @@ fn conclude(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Path) 
             return Outcome::failed(
                 Exit::Unknown,
                 CANCELLED,
-                format!("{verb} was cancelled and will be called again"),
+                format!("{verb} was cancelled, as when the member stops"),
             );
         }
         Some(Killed::ResultTooLarge) => {

@@ -61,6 +61,8 @@ objects:
         env:
         - name: BACKLOT_MEMBER
           value: orders-0
+        - name: BACKLOT_DATABASE
+          value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
         - name: BACKLOT_POD_IP
@@ -92,6 +94,9 @@ objects:
           protocol: TCP
         - containerPort: 7443
           name: agent
+          protocol: TCP
+        - containerPort: 7444
+          name: agent-metrics
           protocol: TCP
         readinessProbe:
           failureThreshold: 2
@@ -261,6 +266,8 @@ objects:
         env:
         - name: BACKLOT_MEMBER
           value: orders-1
+        - name: BACKLOT_DATABASE
+          value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
         - name: BACKLOT_POD_IP
@@ -292,6 +299,9 @@ objects:
           protocol: TCP
         - containerPort: 7443
           name: agent
+          protocol: TCP
+        - containerPort: 7444
+          name: agent-metrics
           protocol: TCP
         readinessProbe:
           failureThreshold: 2
@@ -461,6 +471,8 @@ objects:
         env:
         - name: BACKLOT_MEMBER
           value: orders-2
+        - name: BACKLOT_DATABASE
+          value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
         - name: BACKLOT_POD_IP
@@ -492,6 +504,9 @@ objects:
           protocol: TCP
         - containerPort: 7443
           name: agent
+          protocol: TCP
+        - containerPort: 7444
+          name: agent-metrics
           protocol: TCP
         readinessProbe:
           failureThreshold: 2

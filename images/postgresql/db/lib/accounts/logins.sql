@@ -2,7 +2,7 @@
 select :'name' || '_a' as a, :'name' || '_b' as b \gset
 \set password_a `cat :'secrets'/a 2> /dev/null`
 \set password_b `cat :'secrets'/b 2> /dev/null`
-select coalesce(min('the role ' || rolname || ' was made by hand. Choose another username'), '')
+select coalesce(min('the role ' || rolname || ' is no Account''s. Choose another username'), '')
   as why from pg_roles where rolname in (:'name', :'a', :'b')
   and shobj_description(oid, 'pg_authid') is distinct from
     case rolname when :'name' then 'backlot account' else 'backlot login' end \gset
