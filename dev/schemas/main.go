@@ -29,7 +29,11 @@ func check(text string) error {
 	}
 	plugins.RegisterDefaultPlugins()
 	var board dashboard.Dashboard
-	if err := board.UnmarshalJSONStrict([]byte(text)); err != nil {
+	// When all is well it answers with an empty list of errors, and has read only a part.
+	if err := board.UnmarshalJSONStrict([]byte(text)); err != nil && err.Error() != "" {
+		return err
+	}
+	if err := json.Unmarshal([]byte(text), &board); err != nil {
 		return err
 	}
 	return board.Validate()

@@ -9,6 +9,7 @@ use backlot_standard::binding::Told;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::Manifest;
+use backlot_standard::metrics::Panel;
 use serde::Deserialize;
 
 /// Facts of a type for generic tests.
@@ -87,6 +88,8 @@ pub struct Offers {
     pub resize: Vec<Resource>,
     /// Its maintenance.
     pub tasks: Vec<Task>,
+    /// Panels of its own on a dashboard.
+    pub panels: Vec<Panel>,
     /// What it tells clients of its members.
     pub discovery: Option<Told>,
     /// Whether it has TLS, and restarts for a stage of it.
@@ -153,6 +156,7 @@ impl Profile {
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,
                 tasks: manifest.maintenance,
+                panels: manifest.metrics.map(|it| it.panels).unwrap_or_default(),
                 discovery: manifest.discovery.map(|it| it.by),
                 tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },

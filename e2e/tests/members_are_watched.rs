@@ -26,15 +26,15 @@ fn prometheus_reads_every_member_and_every_panel_has_numbers() -> Result<()> {
         let Some(scene) = scene(&format!("watched-{}", profile.class))? else {
             return Ok(());
         };
-        let prometheus = Prometheus::start(&scene)?;
-        watch(&scene, &profile, &prometheus)?;
+        watch(&scene, &profile)?;
         scene.clean_up()?;
     }
     Ok(())
 }
 
-fn watch(scene: &Scene, profile: &Profile, prometheus: &Prometheus) -> Result<()> {
+fn watch(scene: &Scene, profile: &Profile) -> Result<()> {
     let database = Database::in_use(scene, "db", profile, 20)?;
+    let prometheus = Prometheus::start(scene)?;
     let (name, members) = (
         format!("{}/db", scene.kubectl.namespace),
         profile.members as usize,
@@ -50,6 +50,11 @@ fn watch(scene: &Scene, profile: &Profile, prometheus: &Prometheus) -> Result<()
     let dashboard: Value = serde_json::from_str(&backlot(&["dashboard", &profile.class])?)?;
     fits_its_schema(&dashboard)?;
     let panels = dashboard["panels"].as_array().context("no panels")?;
+    let is_shown = |title: &str| panels.iter().any(|it| it["title"] == title);
+    ensure!(
+        profile.offers.panels.iter().all(|it| is_shown(&it.title)),
+        "a panel of the manifest is missing"
+    );
     for panel in panels {
         let query = panel["targets"][0]["expr"].as_str().context("no query")?;
         prometheus.has(
@@ -118,6 +123,7 @@ impl Prometheus {
             helm.args([
                 "template",
                 "--namespace=backlot-system",
+                "--kube-version=1.34.0",
                 "--set=metrics.enabled=true,alerts.enabled=true",
             ])
             .arg(&chart),
@@ -137,7 +143,7 @@ impl Prometheus {
                 jobs.push(job(
                     &object["spec"],
                     endpoint,
-                    (&cluster, &scene.kubectl),
+                    &scene.kubectl,
                     files.path(),
                 )?);
             }
@@ -195,24 +201,14 @@ impl Prometheus {
 }
 
 /// The job that the Prometheus operator makes of an endpoint of a `PodMonitor`.
-fn job(
-    spec: &Value,
-    endpoint: &Value,
-    (cluster, own): (&Layout, &Kubectl),
-    folder: &Path,
-) -> Result<Value> {
+fn job(spec: &Value, endpoint: &Value, own: &Kubectl, folder: &Path) -> Result<Value> {
     let keep = |label: &str, value: &Value| json!({"action": "keep", "source_labels": [format!("__meta_kubernetes_pod_{label}")], "regex": value});
     let labels = spec["selector"]["matchLabels"]
         .as_object()
         .into_iter()
         .flatten();
     let mut rules: Vec<_> = labels
-        .map(|(key, value)| {
-            keep(
-                &format!("label_{}", key.replace(['.', '/', '-'], "_")),
-                value,
-            )
-        })
+        .map(|(key, value)| keep(&format!("label_{}", plain(key)), value))
         .collect();
     rules.push(keep("container_port_name", &endpoint["port"]));
     let renamed = endpoint["relabelings"]
@@ -220,8 +216,13 @@ fn job(
         .replace("targetLabel", "target_label")
         .replace("sourceLabels", "source_labels");
     rules.extend(serde_json::from_str::<Vec<Value>>(&renamed)?);
-    let discovery = json!({"role": "pod", "kubeconfig_file": cluster.kubeconfig(), "namespaces": {"names": [own.namespace, "backlot-system"]}});
-    let mut job = json!({"kubernetes_sd_configs": [discovery], "relabel_configs": rules});
+    let pods = [
+        own.list("pods", "")?,
+        Kubectl::new("backlot-system").list("pods", "")?,
+    ]
+    .concat();
+    let targets: Vec<_> = pods.iter().flat_map(targets).collect();
+    let mut job = json!({"static_configs": targets, "relabel_configs": rules});
     let tls = &endpoint["tlsConfig"];
     if !tls.is_null() {
         (job["scheme"], job["metrics_path"]) =
@@ -241,4 +242,33 @@ fn job(
         }
     }
     Ok(job)
+}
+
+/// What Prometheus discovers of a pod. Debian builds it without that part.
+fn targets(pod: &Value) -> Vec<Value> {
+    let (metadata, address) = (
+        &pod["metadata"],
+        pod["status"]["podIP"].as_str().unwrap_or_default(),
+    );
+    let target = |port: &Value| {
+        let mut labels = json!({
+            "__meta_kubernetes_namespace": metadata["namespace"],
+            "__meta_kubernetes_pod_name": metadata["name"],
+            "__meta_kubernetes_pod_container_port_name": port["name"],
+        });
+        for (key, value) in metadata["labels"].as_object().into_iter().flatten() {
+            labels[format!("__meta_kubernetes_pod_label_{}", plain(key))] = value.clone();
+        }
+        json!({"targets": [format!("{address}:{}", port["containerPort"])], "labels": labels})
+    };
+    pod["spec"]["containers"][0]["ports"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(target)
+        .collect()
+}
+
+fn plain(label: &str) -> String {
+    label.replace(['.', '/', '-'], "_")
 }

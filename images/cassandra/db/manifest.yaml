@@ -1,4 +1,4 @@
-standard: "0.5"
+standard: "0.7"
 engine: cassandra
 version: 5.0.9
 components:

@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.7"
 engine: couchbase
 version: 7.6.2
 # Every member has all services, and takes part in every majority.

@@ -1,4 +1,4 @@
-standard: "0.4"
+standard: "0.7"
 engine: mongodb
 version: 8.0.23
 components:

@@ -1,5 +1,5 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.6"
+standard: "0.7"
 engine: redis
 version: 7.0.15
 components:

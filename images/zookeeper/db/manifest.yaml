@@ -1,4 +1,4 @@
-standard: "0.5"
+standard: "0.7"
 engine: zookeeper
 version: 3.8.6
 # Every voter that follows the elected leader serves reads and writes.

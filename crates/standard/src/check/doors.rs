@@ -21,17 +21,22 @@ impl Manifest {
                 "`tls` is where certificates lie; choose another name",
             );
         }
+        let restarts = self.tls.as_ref().is_some_and(|it| !it.restarts.is_empty());
+        let has_panels = self
+            .metrics
+            .as_ref()
+            .is_some_and(|it| !it.panels.is_empty());
+        // An older operator would take the image, and keep its manifest without them.
+        if (self.discovery.is_some() || restarts || has_panels) && !self.is_written_for("0.7") {
+            errors.add(
+                "standard",
+                "must be 0.7 or later for `discovery`, `tls.restarts` and `metrics.panels`",
+            );
+        }
         let discovery = self
             .discovery
             .as_ref()
             .filter(|it| it.by == Told::Advertised);
-        let restarts = self.tls.as_ref().is_some_and(|it| !it.restarts.is_empty());
-        if (discovery.is_some() || restarts) && !self.is_written_for("0.7") {
-            errors.add(
-                "standard",
-                "must be 0.7 or later for `tls.restarts` and `discovery.by: advertised`",
-            );
-        }
         let tls = self.tls.iter().map(|it| ("tls.port", self.port(&it.port)));
         let advertised = discovery.map(|_| ("discovery.port", self.advertised_port()));
         for (field, port) in tls.chain(advertised) {
