@@ -1,4 +1,4 @@
-standard: "0.5"
+standard: "0.7"
 engine: kafka
 version: 4.1.2
 # Without members of `controller`, those of `data` are both. The leader is the active controller.
@@ -15,8 +15,16 @@ ports:
   - {name: client, port: 9092, purpose: client}
   - {name: controller, port: 9093, purpose: peer}
   - {name: peer, port: 9094, purpose: peer}
+  - {name: tls, port: 9095, purpose: client}
+  - {name: outside, port: 9096, purpose: client}
   - {name: metrics, port: 9404, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Records written, metric: kafka_written_records_total, rate: true}
+    - {title: Bytes written, metric: kafka_written_bytes_total, rate: true, unit: bytes}
+    - {title: Bytes read, metric: kafka_read_bytes_total, rate: true, unit: bytes}
+    - {title: Partitions that lack copies, metric: kafka_under_replicated_partitions}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: peer}]
 binding:
@@ -31,9 +39,30 @@ binding:
     bootstrap.servers: "{hosts}"
     security.protocol: SASL_PLAINTEXT
     sasl.mechanism: SCRAM-SHA-512
+    sasl.username: "{username}"
+    sasl.password: "{password}"
     sasl.jaas.config: >-
       org.apache.kafka.common.security.scram.ScramLoginModule
       required username="{username}" password="{password}";
+discovery: {by: advertised, port: outside}
+tls:
+  port: tls
+  uri: "kafka+ssl://{username}:{password}@{hosts}"
+  extra:
+    security.protocol: SASL_SSL
+    ssl.endpoint.identification.algorithm: https
+    ssl.truststore.type: PEM
+  # A broker registers its listeners at its start: `tls` opens, `outside` changes, `client` closes.
+  restarts: [Allowed, Preferred, Required]
+accounts:
+  overlap: twinUser
+  reserved: [app, peer]
+  grants:
+    - {kind: topics, access: [Read, Write], patterns: true,
+       description: "A topic, or all that begin alike: shop.*. Who writes may create them"}
+    - {kind: groups, access: [Write], patterns: true,
+       description: Consumer groups to join and to keep positions in}
+    - {kind: transactions, access: [Write], patterns: true, description: Transactional ids}
 # A member waits for a majority and reads all logs after a crash before it is up.
 startup: {maxSeconds: 3600}
 # Without a majority the server waits for it in vain, and is killed.
@@ -89,6 +118,8 @@ config:
     default: no limit, description: New connections per second and member.}
   connections.max.idle.ms: {type: duration, minimum: 60000, maximum: 86400000, default: 10min,
     description: Idle time after which a connection is closed.}
+  connections.max.reauth.ms: {type: duration, minimum: 60000, maximum: 2592000000, default: 1h,
+    description: Time after which a connection must log in again or ends.}
   offsets.retention.minutes: {type: integer, minimum: 1, maximum: 5256000, default: 10080,
     description: Minutes after which the positions of an empty consumer group are forgotten.}
   group.initial.rebalance.delay.ms: {type: duration, maximum: 300000, default: 3s,

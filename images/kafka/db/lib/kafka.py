@@ -12,6 +12,7 @@ DATA = "/data/kafka"
 KEY = "/run/db/peer.pem"  # key and certificate of the members
 PORTS = {"data": 9094, "controller": 9093}
 LATEST, EARLIEST = -1, -2  # as the time of an offset
+INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transaction_state".split()
 
 # Name, number and version; the request; the answer as far as it is read. An `error` is raised,
 # and so is a `code`, which has no message. ? truth, b h i q integers, H port, s text, y bytes,
@@ -36,8 +37,14 @@ ListGroups 16 3; ; throttle:i code:h groups[name:s protocol:s];
 ApiVersions 18 4; name:s version:s; ;
 CreateTopics 19 5; topics[name:s partitions:i copies:h assignments[index:i replicas:I]
   configs[name:s value:s]] timeout:i check:?; throttle:i topics[name:s error:h message:s];
+DescribeAcls 29 3; kind:b name:s pattern:b principal:s host:s operation:b permission:b;
+  throttle:i error:h message:s
+  resources[kind:b name:s pattern:b acls[principal:s host:s operation:b permission:b]];
 CreateAcls 30 3; acls[kind:b name:s pattern:b principal:s host:s operation:b permission:b];
   throttle:i results[error:h message:s];
+DeleteAcls 31 3; acls[kind:b name:s pattern:b principal:s host:s operation:b permission:b];
+  throttle:i results[error:h message:s acls[error:h message:s kind:b name:s pattern:b principal:s
+  host:s operation:b permission:b]];
 DescribeConfigs 32 4; resources[kind:b name:s keys:S] synonyms:? docs:?;
   throttle:i results[error:h message:s kind:b name:s configs[name:s value:s readonly:? source:b
   sensitive:? synonyms[name:s value:s source:b] type:b doc:s]];

@@ -109,6 +109,8 @@ def prepare():
 def render():
     from hashlib import sha256
 
+    from listeners import for_clients, properties
+
     limit, given = memory(320 << 20), settings("restart", "immutable", typed=False)
     del given["restore.keepExpired"]  # not Kafka's
     # A broker lives from the page cache. Beside the heap Java needs 130 MiB, verbs and agent 32.
@@ -120,12 +122,18 @@ def render():
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
     java += small if heap < 512 << 20 else ["-XX:+UseG1GC"]
 
-    ports = ["CLIENT://{}:9092", "PEER://{}:9094"] * SERVES + ["CONTROLLER://{}:9093"] * VOTES
+    doors = for_clients() if SERVES else {}
+    ports = {name: port for name, (port, _) in doors.items()}
+    ports |= dict([("PEER", 9094)] * SERVES + [("CONTROLLER", 9093)] * VOTES)
+    addresses = {name: f"{env['DB_SELF_NAME']}:{port}" for name, port in ports.items()}
+    addresses["OUTSIDE"] = SERVES and env["DB_SELF_ADVERTISED"]  # without one it names no broker
+    protocols = [f"{name}:{protocol}" for name, (_, protocol) in doors.items()]
     values = {
         "number": SELF,
         "roles": ",".join(["broker"] * SERVES + ["controller"] * VOTES),
-        "listeners": ",".join(port.format("") for port in ports),
-        "advertised": ",".join(port.format(env["DB_SELF_NAME"]) for port in ports),
+        "listeners": ",".join(f"{name}://:{port}" for name, port in ports.items()),
+        "advertised": ",".join(f"{name}://{it}" for name, it in addresses.items() if it),
+        "protocols": ",".join([*protocols, "PEER:SSL", "CONTROLLER:SSL"]),
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
         "copies": min(3, max(1, sum(state != "leaving" for state in brokers.values()))),
         "cleaner": min(128 << 20, heap >> 5),
@@ -134,6 +142,7 @@ def render():
     if SERVES:
         given["client.quota.callback.class"] = "io.strimzi.kafka.quotas.StaticQuotaCallback"
     given["broker.rack"] = env["DB_SELF_ZONE"] or None
+    given |= properties(doors)
     lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
     with open("/db/lib/server.properties", encoding="utf-8") as file:
         content = "".join(lines) + file.read() % values
@@ -298,11 +307,9 @@ def can_disrupt():
     done(output={"allowed": allowed}, blockers=[] if allowed else blockers)
 
 
-def reconfigure():
+def take_settings(client):
     """Live settings are kept by the cluster itself, and win over files."""
-    if not SERVES:
-        done()  # brokers see to them
-    client, wanted, changed = Client(seconds=10), settings("live", typed=False), False
+    wanted, changed = settings("live", typed=False), False
     default = {"kind": 4, "name": "", "keys": None}  # of all brokers
     while True:
         told = client.call("DescribeConfigs", resources=[default], synonyms=False, docs=False)
@@ -314,24 +321,43 @@ def reconfigure():
             if value != values.get(key)
         ]
         if not changes:
-            done(changed, {"values": values})
+            return changed, values
         resources = [{**default, "configs": changes}]
         client.call("IncrementalAlterConfigs", resources=resources, check=False)
         changed = True
         sleep(0.1)
 
 
-def post_start():
-    """The first broker that misses it gives the cluster the password for SCRAM-SHA-512 (2)."""
-    from hashlib import pbkdf2_hmac
+def reconfigure():
+    from listeners import given_certificate, take_certificate
 
-    client, salt = SERVES and Client(seconds=10), os.urandom(24)
-    while client and not client.call("DescribeUserScramCredentials", users=None)["results"]:
-        salted = pbkdf2_hmac("sha512", secret("app").encode(), salt, 4096)
-        user = {"name": "app", "kind": 2, "rounds": 4096, "salt": salt, "salted": salted}
-        client.call("AlterUserScramCredentials", drop=[], set=[user])
+    if not SERVES:  # it has no port for clients, and brokers see to the settings
+        done(output={"certificate": given_certificate()})
+    client = Client(seconds=10)
+    # Settings first: one of them may be what makes room for a connection to the clients' ports.
+    changed, values = take_settings(client)
+    is_new, certificate = take_certificate(client)
+    done(changed or is_new, {"values": values, "certificate": certificate})
+
+
+def post_start():
+    """The first broker that misses it gives the cluster the application's password."""
+    from accounts import set_passwords, users
+
+    if not SERVES:
+        done()
+    client = Client(seconds=10)
+    while "app" not in users(client):
+        set_passwords(client, {"app": secret("app")})
         sleep(0.1)
-    reconfigure()
+    done(take_settings(client)[0])
+
+
+def account():
+    from accounts import keep
+
+    changed, refused = keep(Client(seconds=10), SELF) if SERVES else (False, {})
+    done(changed, {"refused": refused})
 
 
 def upgrade_step():

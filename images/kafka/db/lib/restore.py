@@ -10,14 +10,13 @@ import subprocess
 from functools import lru_cache
 from shutil import copytree, rmtree
 
-from kafka import DATA, LATEST, Refused, by_topic
+from kafka import DATA, INTERNAL, LATEST, Refused, by_topic
 from sdk import pending
 from stream import HEAD, TRANSACTIONAL, Head, Unfit, frames, head
 
 # One folder is renamed to the next. The last stays, empty, and says that the data is Kafka's.
 ARRIVING, WAITING, LOADED = "/data/restore", "/data/restored", "/data/loaded"
 SEGMENT_BYTES = 128 << 20
-INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transaction_state".split()
 
 
 def times(one, other):
