@@ -58,8 +58,8 @@ accounts:
   overlap: twinUser
   reserved: [app, peer]
   grants:
-    - {kind: topics, access: [Read, Write], patterns: true,
-       description: "A topic, or all that begin alike: shop.*. Who writes may create them"}
+    - {kind: topics, access: [Read, Write, Own], patterns: true,
+       description: "A topic, or all that begin alike: shop.*. Own may create them"}
     - {kind: groups, access: [Write], patterns: true,
        description: Consumer groups to join and to keep positions in}
     - {kind: transactions, access: [Write], patterns: true, description: Transactional ids}

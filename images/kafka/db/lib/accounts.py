@@ -1,5 +1,5 @@
 """An account is two SCRAM users with the same ACLs. The cluster keeps them, and cannot change them
-on a condition: so one broker writes, and each of the others waits until it has them, too.
+on a condition: so one broker writes at a time, and the others wait until they have them, too.
 
 What Kafka does not tell is noted in ACLs that forbid something about tokens that do not exist: that
 a user is an account's, which password it has, and by which view the accounts were last changed.
@@ -23,7 +23,8 @@ ALL, READ, WRITE, CREATE, DELETE, DESCRIBE_CONFIGS = 2, 3, 4, 5, 6, 10
 SHA_512, ROUNDS, NOT_FOUND = 2, 4096, 91
 RIGHTS = {
     ("Read", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS]),
-    ("Write", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS, WRITE, CREATE]),
+    ("Write", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS, WRITE]),
+    ("Own", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS, WRITE, CREATE]),
     ("Write", "groups"): (GROUP, [READ, DELETE]),
     ("Write", "transactions"): (TRANSACTION, [WRITE]),
 }
@@ -91,7 +92,10 @@ def granted(user, grant):
     entries = {Acl(resource, *target, f"User:{user}", "*", it, ALLOW) for it in operations}
     # Kafka's own topics hold the positions and transactions of everybody.
     own = [it for it in INTERNAL if resource == TOPIC and stem != name and it.startswith(stem)]
-    return entries | {Acl(TOPIC, it, LITERAL, f"User:{user}", "*", ALL, DENY) for it in own}
+    entries |= {Acl(TOPIC, it, LITERAL, f"User:{user}", "*", ALL, DENY) for it in own}
+    # They are made when they are needed, and cannot be beside a name with . in the place of a _.
+    alike = ("__", "_.", "._", "..") if access == "Own" else ()
+    return entries | {Acl(TOPIC, it, PREFIX, f"User:{user}", "*", CREATE, DENY) for it in alike}
 
 
 def wanted(strangers):
@@ -145,10 +149,10 @@ def keep(client, number):
         new = {it: passwords[it] for it in notes if notes[it] in missing or it not in known}
         if not (surplus or missing or locked or new):
             return changed, refused
-        writer = min(client.brokers(), default=None)
-        if monotonic() > deadline or writer is None:
-            later(f"this broker has not got these accounts yet; node {writer} writes them", 1)
-        if writer == number:
+        if monotonic() > deadline:
+            later("this broker has not got these accounts yet", 1)
+        # The first may serve, and not hear of a revocation: then the next one steps in.
+        if number in sorted(client.brokers())[: 1 if monotonic() < deadline - 10 else 2]:
             claim(client, present)
             # Wherever this is cut off, a user is known as an account's, and has no right too many.
             for permission in ALLOW, DENY:

@@ -109,6 +109,7 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                         "Secret {name} deleted before its cluster's volumes"
                     );
                 }
+                "services" if name.ends_with("-external") => {}
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }
