@@ -32,11 +32,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         rotate(&writer, &knocker)?;
 
         knocker.unharmed("another operator", || {
-            let operator = Kubectl::new("backlot-system");
-            operator.run(&["rollout", "restart", "deployment/backlot-operator"])?;
-            operator.run(&["rollout", "status", "deployment/backlot-operator"])?;
-            // That it is ready shows that the new one has looked at all.
-            account(&scene, &load.database, "later", read).map(drop)
+            replace_operator(&scene, &load.database, read)
         })?;
         load.order("restart", &[])?;
         writer.write(31, 40)?;
@@ -138,4 +134,12 @@ fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
     })?;
     ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
     Ok(())
+}
+
+fn replace_operator(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
+    let operator = Kubectl::new("backlot-system");
+    operator.run(&["rollout", "restart", "deployment/backlot-operator"])?;
+    operator.run(&["rollout", "status", "deployment/backlot-operator"])?;
+    // That it is ready shows that the new one has looked at all.
+    account(scene, database, "later", grant).map(drop)
 }

@@ -40,7 +40,7 @@ conform: api mover operator standard testkit
 cli: api conform core standard
 testkit: member standard
 fleet: api standard testkit
-e2e: standard
+e2e: dev-cluster standard
 dev-cluster:
 xtask: dev-cluster e2e standard
 ";

@@ -345,11 +345,6 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
         }
         found.into_iter().for_each(&mut note);
     }
-    let level = |it: &Wanted| {
-        it.durability
-            .map(|level| format!("{level:?}"))
-            .unwrap_or_default()
-    };
     let others = [
         differ(
             "StorageClass",
@@ -363,6 +358,11 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
     ];
     others.into_iter().flatten().for_each(note);
     all
+}
+
+fn level(wanted: &Wanted) -> String {
+    let level = wanted.durability.map(|level| format!("{level:?}"));
+    level.unwrap_or_default()
 }
 
 fn tls(wanted: &Wanted) -> String {

@@ -11,19 +11,12 @@ struct Case {
 fn case(state: MemberState, founder: Option<&str>, was_founded: bool) -> Case {
     Case {
         member: Member {
-            advertised: None,
             id: "m-0".to_owned(),
             numeric_id: 1,
-            name: String::new(),
-            address: String::new(),
             component: "data".to_owned(),
-            shard: 0,
-            ordinal: 0,
-            zone: String::new(),
             state,
             vote: true,
-            incarnation: String::new(),
-            engine_id: None,
+            ..Member::default()
         },
         group: GroupView {
             component: "data".to_owned(),

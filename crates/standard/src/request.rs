@@ -93,7 +93,7 @@ pub struct Cluster {
 }
 
 /// A member as the operator knows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
     /// Identity: `<db>[-<component>][-<shard>]-<ordinal>`, also the pod's name.

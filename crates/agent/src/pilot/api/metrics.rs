@@ -14,23 +14,44 @@ impl Pilot {
     /// The numbers as text.
     pub fn metrics(&self) -> String {
         let state = self.state.borrow();
-        let manifest = self.image.as_ref().ok().map(|image| &image.manifest);
-        let ready = manifest.is_some_and(|manifest| state.is_ready(manifest));
-        let writable = state.role.as_ref().is_some_and(|role| role.value.writable);
-        let operations = self
-            .journal
-            .borrow()
-            .entries()
-            .iter()
-            .filter(|entry| entry.is_running())
-            .count();
-        let generation = state.view.as_ref().map_or(0, |held| held.view.generation);
         let started = state
             .engine
             .running
             .as_ref()
             .and_then(|it| u64::try_from(it.at).ok());
-        let numbers = [
+        let started = started.map(|at| {
+            (
+                "engine_start_time_seconds",
+                "When the engine was started.",
+                at,
+            )
+        });
+        let lines = self.numbers().into_iter().chain(started);
+        let mut text: String = lines
+            .map(|(name, help, value)| metric(name, help, [(String::new(), value)]))
+            .collect();
+        let position = state
+            .role
+            .as_ref()
+            .and_then(|it| Some((String::new(), it.value.position.as_ref()?.offset)));
+        text += &metric(
+            "engine_position",
+            "How far its data is, in a unit of the engine's.",
+            position,
+        );
+        text + &memory(self) + &volumes(&state.usage)
+    }
+
+    /// Name, help and value of what every member always has.
+    fn numbers(&self) -> [(&'static str, &'static str, u64); 10] {
+        let state = self.state.borrow();
+        let manifest = self.image.as_ref().ok().map(|image| &image.manifest);
+        let ready = manifest.is_some_and(|manifest| state.is_ready(manifest));
+        let writable = state.role.as_ref().is_some_and(|role| role.value.writable);
+        let journal = self.journal.borrow();
+        let running = journal.entries().into_iter().filter(|it| it.is_running());
+        let generation = state.view.as_ref().map_or(0, |held| held.view.generation);
+        [
             (
                 "engine_up",
                 "Whether the engine runs.",
@@ -69,7 +90,7 @@ impl Pilot {
             (
                 "operations_running",
                 "Operations at work.",
-                operations as u64,
+                running.count() as u64,
             ),
             (
                 "view_generation",
@@ -81,28 +102,7 @@ impl Pilot {
                 "Whether something keeps the member from going on.",
                 state.blocked.is_some().into(),
             ),
-        ];
-        let started = started.map(|at| {
-            (
-                "engine_start_time_seconds",
-                "When the engine was started.",
-                at,
-            )
-        });
-        let lines = numbers.into_iter().chain(started);
-        let mut text: String = lines
-            .map(|(name, help, value)| metric(name, help, [(String::new(), value)]))
-            .collect();
-        let position = state
-            .role
-            .as_ref()
-            .and_then(|it| Some((String::new(), it.value.position.as_ref()?.offset)));
-        text += &metric(
-            "engine_position",
-            "How far its data is, in a unit of the engine's.",
-            position,
-        );
-        text + &memory(self) + &volumes(&state.usage)
+        ]
     }
 }
 
