@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
@@ -82,7 +82,13 @@ pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<
     if stopped {
         return outcome.inspect(|()| println!("{name} is stopped"));
     }
-    outcome.with_context(|| format!("{name} starts, by the spec that was accepted last"))
+    outcome.map_err(|error| {
+        if error.to_string().starts_with("Refused") {
+            error.context(format!("{name} starts, by the spec that was accepted last"))
+        } else {
+            error
+        }
+    })
 }
 
 /// Waits until the Database is as its spec says.

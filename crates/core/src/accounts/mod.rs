@@ -66,7 +66,10 @@ pub fn step(facts: &Facts<'_>) -> Step {
     ledger.0.retain(|username, entry| {
         named(facts.accounts, &entry.account).is_some_and(|it| it.username() == *username)
     });
-    for account in facts.accounts {
+    // Without a ledger, a name is of who has had it.
+    let mut accounts: Vec<_> = facts.accounts.iter().collect();
+    accounts.sort_by_key(|it| it.status.as_ref().is_none_or(|it| it.binding.is_none()));
+    for account in accounts {
         let own = |ledger: &Ledger| {
             ledger
                 .0

@@ -1,6 +1,7 @@
 //! `spec.exposure`: what the installation allows, what the engine's clients can use, and that nobody is let in by oversight.
 
 use backlot_api::database::{Exposure, ExposureType, TlsMode};
+use backlot_api::labels::EXPOSED;
 use backlot_standard::binding::Told;
 use ipnet::IpNet;
 use kube::ResourceExt as _;
@@ -9,6 +10,7 @@ use super::draft::Draft;
 use super::tls;
 use crate::names;
 use crate::reason::{Refusal, refuse};
+use crate::snapshot::{Snapshot, annotation};
 use crate::wanted::WantedExposure;
 
 fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
@@ -19,15 +21,33 @@ fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     })
 }
 
+fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
+    snapshot
+        .database
+        .status
+        .as_ref()?
+        .accepted_spec
+        .as_ref()?
+        .exposure
+        .as_ref()
+}
+
+/// Whether the way that was accepted last is closed, and no longer asked for: it must not open again while the spec waits.
+pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
+    let mut services = snapshot.objects.services.iter();
+    accepted(snapshot) != snapshot.database.spec.exposure.as_ref()
+        && services.all(|it| annotation(it, EXPOSED).is_none())
+}
+
 /// Whether a way that may be open already lets in more than it did.
 fn is_widened(draft: &Draft<'_>, new: &Exposure) -> bool {
-    let status = draft.snapshot.database.status.as_ref();
-    let old = status.and_then(|it| it.accepted_spec.as_ref()?.exposure.as_ref());
-    old.is_some_and(|old| {
-        let has_more = new
-            .source_ranges
+    let networks = |it: &Exposure| -> Vec<IpNet> {
+        it.source_ranges.iter().flat_map(|it| it.parse()).collect()
+    };
+    accepted(draft.snapshot).is_some_and(|old| {
+        let has_more = networks(new)
             .iter()
-            .any(|it| !old.source_ranges.contains(it));
+            .any(|new| !networks(old).iter().any(|old| old.contains(new)));
         old.kind != new.kind || has_more || new.per_member && !old.per_member
     })
 }
@@ -85,7 +105,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         it.mode == TlsMode::Required && !crate::tls::is_in_force(draft.snapshot, &it)
     });
     if is_on_its_way && is_widened(draft, exposure) {
-        all.push("spec.exposure: members still take clear text. Change this when the condition Encrypted is true".to_owned());
+        all.push("spec.exposure: members still take clear text. Leave it as it was until spec.tls.mode: Required has made the condition Encrypted true".to_owned());
     }
     if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
         let or = if mode.is_some() { "Required, or " } else { "" };

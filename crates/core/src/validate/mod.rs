@@ -71,11 +71,11 @@ pub struct Validation {
 pub fn validate(snapshot: &Snapshot) -> Validation {
     let refused = |refusals| Validation {
         // Who closes a door is not held up by a mistake elsewhere.
-        followed: accepted(snapshot).map(|it| Wanted {
-            exposure: it
-                .exposure
-                .filter(|_| snapshot.database.spec.exposure.is_some()),
-            ..it
+        followed: accepted(snapshot).map(|mut it| {
+            it.exposure.take_if(|_| {
+                snapshot.database.spec.exposure.is_none() || exposure::was_closed(snapshot)
+            });
+            it
         }),
         refusals,
         held: None,
@@ -101,6 +101,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
             followed = Wanted {
                 is_superseded: before.image != followed.image,
                 policy: followed.policy,
+                exposure: before.exposure.filter(|_| !exposure::was_closed(snapshot)),
                 ..before
             };
         }

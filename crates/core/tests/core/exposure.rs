@@ -129,8 +129,15 @@ fn an_installation_that_allows_it_no_longer_closes_it_also_for_who_pauses() {
 fn a_mistake_elsewhere_keeps_no_door_open() {
     let mut world = ready(balancer());
     world.edit(json!({"exposure": null, "config": {"no-such": "1"}}));
-    world.settle();
-    assert_eq!(service(&world, "orders")["spec"]["type"], "ClusterIP");
+    for edit in [
+        json!({}),
+        json!({"exposure": {"type": "LoadBalancer", "sourceRanges": ["10.1.0.0/16"]}}),
+        json!({"exposure": null, "config": null, "changes": {"approval": "Manual"}}),
+    ] {
+        world.edit(edit);
+        world.settle();
+        assert_eq!(service(&world, "orders")["spec"]["type"], "ClusterIP");
+    }
 }
 
 #[test]
@@ -246,4 +253,11 @@ fn what_cannot_work_is_refused_by_name() {
             "{refusals:?}"
         );
     }
+}
+
+#[test]
+fn it_may_get_narrower_while_members_still_take_clear_text() {
+    let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": balancer()["exposure"]}));
+    world.edit(json!({"tls": {"mode": "Required"}, "exposure": {"sourceRanges": ["10.1.0.0/16"]}}));
+    assert!(world.refusals().is_empty());
 }
