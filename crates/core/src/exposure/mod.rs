@@ -47,6 +47,15 @@ fn exposed<'a>(
         .filter(|it| annotation(*it, EXPOSED).is_some())
 }
 
+/// How a Service that is exposed is so.
+fn kind_of(service: &Service) -> ExposureType {
+    match service.spec.as_ref().and_then(|it| it.type_.as_deref()) {
+        Some("LoadBalancer") => ExposureType::LoadBalancer,
+        Some("NodePort") => ExposureType::NodePort,
+        _ => ExposureType::PodAddress,
+    }
+}
+
 /// What is to be open now. What is open stays so while the mode of TLS changes; `validate` lets it get no wider meanwhile.
 fn open<'a>(snapshot: &Snapshot, wanted: &'a Wanted) -> Option<&'a WantedExposure> {
     let is_in_force = wanted
@@ -140,7 +149,7 @@ pub(crate) fn verdict(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
     let Some(exposure) = &wanted.exposure else {
         return Verdict::default();
     };
-    let unreachable = |member| unreachable(snapshot, wanted, exposure.kind, member);
+    let unreachable = |member| unreachable(snapshot, wanted, exposure, member);
     let whole = address(snapshot, wanted, None).filter(|_| unreachable(None).is_none());
     let whole = whole.map(|(host, port)| format!("{host}:{port}"));
     let told = snapshot
@@ -179,7 +188,7 @@ pub(crate) fn verdict(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
 fn unreachable(
     snapshot: &Snapshot,
     wanted: &Wanted,
-    kind: ExposureType,
+    exposure: &WantedExposure,
     member: Option<&str>,
 ) -> Option<String> {
     let name = service_name(wanted, member);
@@ -188,6 +197,13 @@ fn unreachable(
     else {
         return Some(format!("Service {name} is not exposed yet"));
     };
+    let (kind, spec) = (exposure.kind, service.spec.as_ref());
+    let ranges = spec.and_then(|it| it.load_balancer_source_ranges.as_deref());
+    if kind_of(service) != kind || ranges.unwrap_or_default() != exposure.source_ranges {
+        return Some(format!(
+            "Service {name} still has another type or other source ranges"
+        ));
+    }
     let balancer = service
         .status
         .as_ref()

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Member, bound, open};
+use super::{Member, bound, kind_of, open};
 use crate::build::{self, Kind, Object};
 use crate::plan::{Plan, Target, Write};
 use crate::snapshot::{Snapshot, annotation, label, named};
@@ -64,19 +64,9 @@ pub(crate) fn services(
 
 /// For a Database of which nothing else is changed: no tenant keeps open what the installation has taken away.
 pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
-    let is_forbidden = |service: &Service| {
-        let kind = service
-            .spec
-            .as_ref()
-            .and_then(|it| serde_json::from_value(json!(it.type_)).ok());
-        !snapshot
-            .operator
-            .exposure
-            .allows(kind.unwrap_or(ExposureType::PodAddress))
-    };
     let services = snapshot.objects.services.iter();
     services
-        .filter(|it| is_forbidden(it))
+        .filter(|it| !snapshot.operator.exposure.allows(kind_of(it)))
         .filter_map(|it| close(it))
         .collect()
 }

@@ -1,7 +1,7 @@
 //! Clients outside are let in as far as it was asked for and allowed, and nothing of it stays afterwards.
 
 use backlot_core::keyring::Keyring;
-use backlot_core::{reconcile, validate};
+use backlot_core::{reconcile, status, validate};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -260,4 +260,33 @@ fn it_may_get_narrower_while_members_still_take_clear_text() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": balancer()["exposure"]}));
     world.edit(json!({"tls": {"mode": "Required"}, "exposure": {"sourceRanges": ["10.1.0.0/16"]}}));
     assert!(world.refusals().is_empty());
+}
+
+#[test]
+fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
+    let mut open = ready(balancer());
+    give_balancers(&mut open);
+    for edit in [
+        json!({"sourceRanges": ["10.1.0.0/16"]}),
+        json!({"type": "PodAddress", "sourceRanges": null}),
+    ] {
+        let mut world = open.clone();
+        world.edit(json!({"exposure": edit}));
+        // Status is written first, and the writes after it may be refused.
+        let snapshot = world.snapshot();
+        let validation = validate::validate(&snapshot);
+        let told = status::status(
+            &snapshot,
+            &validation,
+            &reconcile::plan(&snapshot, &validation),
+        );
+        assert!(
+            told.conditions
+                .iter()
+                .any(|it| it.type_ == "Ready" && it.reason == "ExposurePending"),
+            "{edit}"
+        );
+        world.settle();
+        assert!(world.condition("Ready").starts_with("True"));
+    }
 }
