@@ -25,8 +25,18 @@ const WORKLOAD: Duration = Duration::from_mins(5);
 #[error("{0} acknowledged records are missing")]
 pub struct Lost(u64);
 
+/// What a workload connects with.
+pub struct Client {
+    /// Whom it trusts, in PEM; without, it speaks clear text.
+    pub authority: Option<String>,
+    /// Who it is, if not the user of the Database's binding.
+    pub user: Option<String>,
+    /// The password.
+    pub password: String,
+}
+
 /// The number that a workload printed as `missing`, somewhere in `text`.
-fn missing_in(text: &str) -> Option<u64> {
+pub fn missing_in(text: &str) -> Option<u64> {
     let (counts, _) = text.split_once('{')?.1.split_once('}')?;
     let counts: Value = serde_json::from_str(&format!("{{{counts}}}")).ok()?;
     counts["missing"].as_u64()
@@ -91,26 +101,25 @@ impl Kit {
         password: &str,
         limit: Duration,
     ) -> Result<String> {
-        let authority = self.binding()?.remove(AUTHORITIES);
-        self.workload_trusting(
-            authority.as_deref(),
-            (mode, records),
-            hosts,
-            password,
-            limit,
-        )
+        let client = Client {
+            authority: self.binding()?.remove(AUTHORITIES),
+            user: None,
+            password: password.to_owned(),
+        };
+        self.workload_as(&client, (mode, records), hosts, limit)
     }
 
-    /// The same with TLS and this authority in PEM, or in clear text.
-    pub fn workload_trusting(
+    /// The same as this client.
+    pub fn workload_as(
         &self,
-        authority: Option<&str>,
+        client: &Client,
         (mode, records): (&str, u32),
         hosts: &str,
-        password: &str,
         limit: Duration,
     ) -> Result<String> {
-        let authority = format!("WORKLOAD_CA={}", authority.unwrap_or_default());
+        let authority = client.authority.as_deref().unwrap_or_default();
+        let authority = format!("WORKLOAD_CA={authority}");
+        let user = client.user.as_ref().map(|it| format!("WORKLOAD_USER={it}"));
         let hosts_file = self.world.machine(|machine| machine.hosts_file());
         let label = format!("{LABEL}={}", self.run);
         let volume = format!("{}:/etc/hosts:ro", hosts_file.display());
@@ -139,6 +148,7 @@ impl Kit {
         ]);
         arguments.extend(["--name", &container, "--volume", &volume, "--env", &hosts]);
         arguments.extend(["--env", &authority, "--entrypoint", "/db/test/workload"]);
+        arguments.extend(user.iter().flat_map(|it| ["--env", it]));
         arguments.extend([&self.image, mode, &records]);
         let mut command = self.engine.command(arguments);
         let mut child = command
@@ -148,7 +158,7 @@ impl Kit {
             .spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // A workload that wants no password may end before it reads one.
-            drop(writeln!(input, "{password}"));
+            drop(writeln!(input, "{}", client.password));
         }
         let output = self.output_of(child, &container, limit)?;
         let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -196,7 +206,12 @@ impl Kit {
             .binding
             .context("the Database names no binding Secret")?
             .name;
-        let secret: Option<Secret> = self.world.server.get(NAMESPACE, &name);
+        self.entries(&name)
+    }
+
+    /// What a binding Secret has.
+    pub fn entries(&self, name: &str) -> Result<BTreeMap<String, String>> {
+        let secret: Option<Secret> = self.world.server.get(NAMESPACE, name);
         let data = secret.context("the binding Secret is missing")?.data;
         let entries = data.unwrap_or_default().into_iter();
         entries

@@ -17,7 +17,8 @@ use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::claims::Claims;
@@ -195,11 +196,19 @@ impl Kit {
         self.world.server.get::<Database>(NAMESPACE, NAME).is_some()
     }
 
-    /// Edits the Database's spec, again if the operator writes its status meanwhile.
+    /// Edits the Database's spec.
     pub fn edit(&self, change: impl Fn(&mut Database)) -> Result<()> {
+        self.edit_named(NAME, change)
+    }
+
+    /// Edits an object, again if the operator writes its status meanwhile.
+    pub fn edit_named<K>(&self, name: &str, change: impl Fn(&mut K)) -> Result<()>
+    where
+        K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned,
+    {
         loop {
-            match self.world.server.edit(NAMESPACE, NAME, &change) {
-                Ok(edited) => return edited.map(drop).context("the Database is gone"),
+            match self.world.server.edit(NAMESPACE, name, &change) {
+                Ok(edited) => return edited.map(drop).with_context(|| format!("{name} is gone")),
                 Err(refused) if refused.status.as_u16() == 409 => {}
                 Err(refused) => bail!("{refused}"),
             }
@@ -208,6 +217,15 @@ impl Kit {
 
     /// Deletes the Database and waits until it and its pods are gone.
     pub fn delete(&self) -> Result<()> {
+        // Those that a failed check has left would be taken up by the next Database.
+        for account in self.world.server.list::<backlot_api::Account>(NAMESPACE) {
+            let name = account.name_any();
+            drop(
+                self.world
+                    .server
+                    .delete::<backlot_api::Account>(NAMESPACE, &name, None),
+            );
+        }
         self.world
             .server
             .delete::<Database>(NAMESPACE, NAME, None)

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an authority signs only after everybody could learn to trust it, and is trusted until nobody serves what it signed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_standard::tls::{AUTHORITIES, PEER, SERVER, Stage, TlsView};
 use jiff::{SignedDuration, Timestamp};
@@ -206,7 +206,9 @@ impl Keyring {
 
     /// What the view says of it.
     pub fn view(&self, stage: Stage) -> TlsView {
+        let trusted: BTreeSet<_> = self.authorities().map(|it| &it.root.fingerprint).collect();
         TlsView {
+            authorities: gates::hash(&json!(trusted)),
             stage,
             digest: gates::hash(&json!([self.server.fingerprint, self.roots()])),
             not_after: self.issued.not_after().as_second(),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use backlot_standard::config::{Apply, Setting};
 use backlot_standard::manifest::Manifest;
-use backlot_standard::tls::{Stage, TlsView};
+use backlot_standard::tls::{AppliedTls, File, Stage, TlsView};
 use backlot_standard::view::ClusterView;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,9 @@ pub struct Listeners {
     pub stage: Stage,
     /// What it tells clients outside.
     pub advertised: Option<String>,
+    /// Names of the contents of `tls.readAtStart`; none without TLS.
+    #[serde(default)]
+    pub files: Vec<String>,
 }
 
 impl Listeners {
@@ -52,10 +55,34 @@ impl Listeners {
         let advertised = manifest
             .advertised_port()
             .and_then(|_| view.member(member)?.advertised.clone());
-        let stage = tls(view, manifest, None)
-            .map(|it| it.stage)
-            .unwrap_or_default();
-        Self { stage, advertised }
+        let tls = tls(view, manifest, None);
+        Self {
+            stage: tls.as_ref().map(|it| it.stage).unwrap_or_default(),
+            advertised,
+            files: tls
+                .map(|it| read_at_start(&it, manifest))
+                .unwrap_or_default(),
+        }
+    }
+
+    /// What an engine with these is to confirm at these Unix seconds: no files that it cannot have read.
+    pub fn tls(&self, view: &ClusterView, manifest: &Manifest, now: i64) -> Option<AppliedTls> {
+        let (offer, tls) = (
+            manifest.tls.as_ref()?,
+            tls(view, manifest, Some(self.stage))?,
+        );
+        let mut applied = tls.at(now);
+        if self.lacks(&read_at_start(&tls, manifest)) {
+            (applied.digest, applied.certificate) = (String::new(), None);
+        } else if tls.has_expired(now) && offer.read_at_start.contains(&File::Server) {
+            // It serves the one that has ended or its stand-in, by when it started.
+            applied.certificate = None;
+        }
+        Some(applied)
+    }
+
+    fn lacks(&self, files: &[String]) -> bool {
+        !files.is_empty() && self.files != files
     }
 
     /// The fields of the spec for which an engine with these must restart. An address that is no longer needed harms nobody.
@@ -63,11 +90,18 @@ impl Listeners {
         let tls = manifest
             .tls
             .as_ref()
-            .is_some_and(|it| it.restarts_between(self.stage, wanted.stage) > 0);
+            .is_some_and(|it| it.restarts_between(self.stage, wanted.stage) > 0)
+            || self.lacks(&wanted.files);
         let exposure = wanted.advertised.is_some() && wanted.advertised != self.advertised;
         let fields = [tls.then_some("tls"), exposure.then_some("exposure")];
         fields.into_iter().flatten().map(str::to_owned).collect()
     }
+}
+
+fn read_at_start(tls: &TlsView, manifest: &Manifest) -> Vec<String> {
+    let offer = manifest.tls.iter().filter(|_| tls.stage != Stage::Disabled);
+    let files = offer.flat_map(|it| &it.read_at_start);
+    files.map(|it| tls.content(*it).to_owned()).collect()
 }
 
 /// Keys whose wanted value the engine was not told although it takes them up while it runs.

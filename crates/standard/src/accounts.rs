@@ -44,6 +44,9 @@ pub struct GrantKind {
     pub patterns: bool,
     /// One sentence for people.
     pub description: String,
+    /// The name that the image's workload needs a grant for, if it needs one of this kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
 }
 
 /// What an account may do with an object; each includes those before it.

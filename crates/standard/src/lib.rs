@@ -30,7 +30,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.7";
+pub const STANDARD: &str = "0.8";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

@@ -28,6 +28,23 @@ pub struct Tls {
     /// Stages between which and the one before the engine goes only by a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Stage>,
+    /// Files that the engine reads only when it starts; it is restarted for another content.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_at_start: Vec<File>,
+}
+
+/// A file that members get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum File {
+    /// Key and certificate for clients.
+    #[serde(rename = "server.pem")]
+    Server,
+    /// Key and certificate for members.
+    #[serde(rename = "peer.pem")]
+    Peer,
+    /// Whom members trust.
+    #[serde(rename = "ca.crt")]
+    Authorities,
 }
 
 impl Tls {
@@ -83,6 +100,9 @@ pub struct TlsView {
     pub server: String,
     /// That of the one in [`PEER`].
     pub peer: String,
+    /// Name of the certificates in [`AUTHORITIES`], whatever their order.
+    #[serde(default)]
+    pub authorities: String,
 }
 
 /// What an engine works with.
@@ -99,6 +119,15 @@ pub struct AppliedTls {
 }
 
 impl TlsView {
+    /// Name of a file's content.
+    pub fn content(&self, file: File) -> &str {
+        match file {
+            File::Server => &self.server,
+            File::Peer => &self.peer,
+            File::Authorities => &self.authorities,
+        }
+    }
+
     /// Whether [`PEER`] stands in for [`SERVER`] at these Unix seconds: members must know each other also when
     /// nobody has renewed it.
     pub fn has_expired(&self, now: i64) -> bool {
@@ -132,6 +161,7 @@ mod tests {
             uri: String::new(),
             extra: BTreeMap::new(),
             restarts: vec![Allowed, Required],
+            read_at_start: vec![],
         };
         for (started, wanted, reached) in [
             (Disabled, Allowed, Disabled),

@@ -58,7 +58,7 @@ accounts:
   overlap: twinUser
   reserved: [app, peer]
   grants:
-    - {kind: topics, access: [Read, Write, Own], patterns: true,
+    - {kind: topics, access: [Read, Write, Own], patterns: true, workload: workload,
        description: "A topic, or all that begin alike: shop.*. Own may create them"}
     - {kind: groups, access: [Write], patterns: true,
        description: Consumer groups to join and to keep positions in}

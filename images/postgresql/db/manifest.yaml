@@ -55,7 +55,7 @@ accounts:
   overlap: twinUser
   reserved: [app, postgres, replication, public, none]
   grants:
-    - {kind: database, access: [Read, Write, Own],
+    - {kind: database, access: [Read, Write, Own], workload: app,
        description: "All its tables, also those that its owner makes later; Own makes a new one"}
 startup: {maxSeconds: 3600} # replay of WAL after a crash
 stop:

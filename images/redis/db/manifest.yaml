@@ -32,7 +32,8 @@ accounts:
   overlap: native
   reserved: [admin, app, default, metrics, replication]
   grants:
-    - {kind: keys, access: [Read, Write], patterns: true, description: "Keys such as cart:*"}
+    - {kind: keys, access: [Read, Write], patterns: true, workload: "record:*",
+       description: "Keys such as cart:*"}
     - {kind: channels, access: [Write], patterns: true, description: To publish and to subscribe}
 startup: {maxSeconds: 3600} # a minute or more for each 10 GB
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}

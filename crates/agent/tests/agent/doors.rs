@@ -56,6 +56,7 @@ fn with_doors(
     );
     let (server, peer) = (certificate.to_owned(), "the-peer".to_owned());
     view.tls = Some(TlsView {
+        authorities: String::new(),
         stage: Stage::Required,
         digest: server.clone(),
         not_after,
@@ -181,4 +182,25 @@ fn a_stage_or_an_address_that_needs_a_restart_waits_for_it_and_is_confirmed_afte
     });
     let config = member.status().config;
     assert!(config.pending_restart.is_empty() && config.advertised == view.members[0].advertised);
+}
+
+#[test]
+fn a_file_that_is_read_at_a_start_only_is_confirmed_after_a_restart() {
+    let mut member = member();
+    member.terminate();
+    member.edit_manifest("\"0.6\"", "\"0.8\"");
+    member.edit_manifest("uri: x}", "uri: x, readAtStart: [server.pem]}");
+    member.start();
+    member.wait_phase(EnginePhase::Running);
+    for (generation, certificate) in [(3, "first"), (4, "second")] {
+        member.show(&with_doors(&member, generation, certificate, i64::MAX, &[]));
+        member.wait("it asks for a restart", || {
+            let config = member.status().config;
+            config.pending_restart == ["tls"] && config.tls.is_some_and(|it| it.digest.is_empty())
+        });
+        assert_eq!(member.status().config.error, None);
+        member.operate(&operation(certificate, Act::Restart));
+        serves(&member, certificate);
+        assert!(member.status().config.pending_restart.is_empty());
+    }
 }

@@ -6,6 +6,7 @@ use backlot_standard::tls::AUTHORITIES;
 
 use super::member::REFUSAL;
 use super::{no_workload, single, three};
+use crate::application::Client;
 use crate::claims::Claims;
 use crate::kit::Kit;
 
@@ -26,9 +27,14 @@ pub fn none_of_three(claims: &Claims) -> Option<&'static str> {
 }
 
 fn gets_in(kit: &Kit, authority: Option<&str>) -> Result<bool> {
-    let (hosts, password) = (kit.hosts(&kit.bound_members()), kit.password()?);
+    let client = Client {
+        authority: authority.map(str::to_owned),
+        user: None,
+        password: kit.password()?,
+    };
+    let hosts = kit.hosts(&kit.bound_members());
     Ok(kit
-        .workload_trusting(authority, ("verify", 1), &hosts, &password, REFUSAL)
+        .workload_as(&client, ("verify", 1), &hosts, REFUSAL)
         .is_ok())
 }
 

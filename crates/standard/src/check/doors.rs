@@ -33,6 +33,10 @@ impl Manifest {
                 "must be 0.7 or later for `discovery`, `tls.restarts` and `metrics.panels`",
             );
         }
+        let reads_once = self.tls.iter().any(|it| !it.read_at_start.is_empty());
+        if reads_once && !self.is_written_for("0.8") {
+            errors.add("standard", "must be 0.8 or later for `tls.readAtStart`");
+        }
         let discovery = self
             .discovery
             .as_ref()

@@ -200,9 +200,8 @@ fn next_change(pilot: &Pilot, image: &Image) -> Option<Change> {
     let (wanted, generation) = state.settings(&pilot.member.id, &image.manifest);
     let members = config::members_key(&held.view);
     let durability = held.view.durability;
-    let started = Some(state.session.listeners.stage);
-    let tls =
-        config::tls(&held.view, &image.manifest, started).map(|it| it.at(log::unix_seconds()));
+    let listeners = &state.session.listeners;
+    let tls = listeners.tls(&held.view, &image.manifest, log::unix_seconds());
     let news = members != state.session.members
         || tls != state.session.tls
         || durability != state.session.durability
