@@ -32,6 +32,9 @@ networkPolicy:
   # Who reads /metrics, as `from` of a NetworkPolicy, for example:
   #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
   metricsFrom: []
+# Whether Databases may name an issuer of cert-manager (docs/tls.md). The operator can then ask every issuer for any
+# certificate, and so for those of a Database's own names can whoever may write one.
+certManager: false
 # How Databases may be reached from outside (docs/exposure.md). What is taken away here is closed.
 exposure:
   # Their names are NAME.NAMESPACE.DOMAIN; external-dns makes the records. Without a domain nothing is exposed.

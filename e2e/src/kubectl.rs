@@ -115,6 +115,19 @@ impl Kubectl {
         .map(drop)
     }
 
+    /// Waits for these words in the first condition of an object, for its present spec.
+    pub fn wait_says(&self, kind: &str, name: &str, words: &str, limit: Duration) -> Result<()> {
+        wait_for(words, limit, || {
+            let object = self.get(kind, name)?.context("it is gone")?;
+            let ready = &object["status"]["conditions"][0];
+            let is_present = ready["observedGeneration"] == object["metadata"]["generation"];
+            if !is_present || !ready["message"].to_string().contains(words) {
+                bail!("{ready}");
+            }
+            Ok(Some(()))
+        })
+    }
+
     /// Makes the namespace, with Pod Security *restricted* enforced, if it is not there.
     pub fn make_namespace(&self) -> Result<()> {
         let name = &self.namespace;

@@ -58,6 +58,9 @@ pub struct Profile {
     /// Where the type has accounts: a grant with which `test/client` can write, and one with which it can only read that.
     #[serde(default)]
     pub grants: Option<[Grant; 2]>,
+    /// Objects that can be declared, each of which may need those before it.
+    #[serde(default)]
+    pub objects: Vec<Declared>,
     /// What the image's manifest says of changes.
     #[serde(skip)]
     pub offers: Offers,
@@ -94,6 +97,18 @@ pub struct Offers {
     pub discovery: Option<Told>,
     /// Whether it has TLS, and restarts for a stage of it.
     pub tls_restarts: Option<bool>,
+}
+
+/// An object that can be declared.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Declared {
+    /// `kind`, `name` and `config` of its spec.
+    pub spec: serde_json::Value,
+    /// What the engine's shell is given to change it by hand, and a part of what its condition says then.
+    pub by_hand: [String; 2],
+    /// What the shell is given to look for it, and a part of the answer while it is there.
+    pub seen: [String; 2],
 }
 
 /// A setting that is refused.

@@ -9,7 +9,10 @@ use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::load::Load;
 use backlot_standard::accounts::{Access, Grant};
-use serde_json::json;
+use serde_json::{Value, json};
+
+const ACCOUNT: &str = "backlot.dev/account";
+const ACCOUNT_NAMESPACE: &str = "backlot.dev/account-namespace";
 
 #[test]
 fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<()> {
@@ -30,6 +33,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         ensure!(looker.once("/bindings/db").is_err(), "a reader writes");
 
         rotate(&writer, &knocker)?;
+        lend(&scene, &load.database, write)?;
 
         knocker.unharmed("another operator", || {
             replace_operator(&scene, &load.database, read)
@@ -103,19 +107,9 @@ fn account(scene: &Scene, database: &Database, name: &str, grant: &Grant) -> Res
 
 /// Waits for these words in an Account's condition, for its present spec.
 fn says(database: &Database, name: &str, words: &str) -> Result<()> {
-    let wait = wait_for(words, LIMIT / 10, || {
-        let account = database
-            .kubectl
-            .get("account", name)?
-            .context("it is gone")?;
-        let ready = &account["status"]["conditions"][0];
-        let is_present = ready["observedGeneration"] == account["metadata"]["generation"];
-        ensure!(
-            is_present && ready["message"].to_string().contains(words),
-            "{ready}"
-        );
-        Ok(Some(()))
-    });
+    let wait = database
+        .kubectl
+        .wait_says("account", name, words, LIMIT / 10);
     wait.with_context(|| database.story())
 }
 
@@ -134,6 +128,61 @@ fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
     })?;
     ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
     Ok(())
+}
+
+/// An application in another namespace, with a password that a person has chosen and then changes.
+fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
+    let (home, other) = (
+        &scene.kubectl,
+        Kubectl::new(format!("{}-app", scene.kubectl.namespace)),
+    );
+    let secret = |kubectl: &Kubectl, name: &str, labels: Value, entries: Value| {
+        let metadata = json!({"name": name, "labels": labels});
+        kubectl.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries}).to_string())
+    };
+    let choose = |password| {
+        secret(
+            home,
+            "chosen",
+            json!({ACCOUNT: "guest"}),
+            json!({"password": password}),
+        )
+    };
+    let grant = Grant {
+        access: Access::Write,
+        ..grant.clone()
+    };
+    let spec = json!({"database": database.name, "grants": [grant], "passwordSecret": "chosen", "bindingNamespaces": [other.namespace]});
+    home.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": "guest"}, "spec": spec}).to_string())?;
+    says(database, "guest", "there is no Secret chosen")?;
+    choose("chosen.by-a_person-1")?;
+    says(database, "guest", "has not asked for it")?;
+    other.make_namespace()?;
+    let asks = json!({ACCOUNT: "guest", ACCOUNT_NAMESPACE: home.namespace});
+    secret(&other, "guest-account", asks, json!({}))?;
+    says(database, "guest", "can connect")?;
+
+    let application =
+        Database::new(&other, &database.name, &database.profile).with_binding("guest-account");
+    application.start_client(&scene.image("client")?)?;
+    let knocker = Knocker::new(&application)?;
+    knocker.unharmed("a password by hand", || {
+        choose("chosen.by-a_person-2")?;
+        says(database, "guest", "has a new password")?;
+        application.refresh_binding()
+    })?;
+    let mounted = other.run(&[
+        "exec",
+        application.client_pod(),
+        "--",
+        "cat",
+        "/bindings/db/password",
+    ])?;
+    ensure!(mounted == "chosen.by-a_person-2", "it has another password");
+    home.run(&["delete", "account", "guest", "--timeout=60s"])?;
+    other
+        .run(&["delete", "namespace", &other.namespace, "--wait=false"])
+        .map(drop)
 }
 
 fn replace_operator(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {

@@ -176,6 +176,7 @@ fn profile(class: &str) -> Profile {
         upgrade: None,
         shell: None,
         grants: None,
+        objects: vec![],
         offers: backlot_e2e::profile::Offers::default(),
         backup: None,
         full_stops_writes: false,

@@ -1,9 +1,14 @@
 //! No password appears where it could be read by others: arguments, environment, logs, events,
-//! status.
+//! status, the audit log. That tells who has edited a Database, and who has read its keys.
+
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_dev_cluster::Layout;
+use backlot_e2e::cluster::{Scene, profiles, scene};
 use backlot_e2e::database::Database;
+use backlot_e2e::kubectl::wait_for;
+use serde_json::Value;
 
 #[test]
 fn no_password_leaves_its_secret() -> Result<()> {
@@ -18,7 +23,8 @@ fn no_password_leaves_its_secret() -> Result<()> {
             "{} has no generated secret",
             profile.class
         );
-        for (place, text) in places(&database)? {
+        let audit = ("the audit log".to_owned(), audit(&scene, &database)?);
+        for (place, text) in places(&database)?.into_iter().chain([audit]) {
             for (name, canary) in &canaries {
                 ensure!(
                     !text.contains(canary.as_str()),
@@ -29,6 +35,45 @@ fn no_password_leaves_its_secret() -> Result<()> {
         }
     }
     scene.clean_up()
+}
+
+/// The log, once it has what `alice` has done.
+fn audit(scene: &Scene, database: &Database) -> Result<String> {
+    let (name, secret) = (&*database.name, format!("{}-cluster", database.name));
+    let alice = |arguments: &[&str]| {
+        database
+            .kubectl
+            .run(&[&["--as=alice", "--as-group=system:masters"], arguments].concat())
+    };
+    alice(&[
+        "patch",
+        "database",
+        name,
+        "--type=merge",
+        "-p",
+        r#"{"spec": {"deletionPolicy": "Delete"}}"#,
+    ])?;
+    alice(&["get", "secret", &secret, "-o", "yaml"])?;
+    let file = Layout::new(&scene.cluster)?.logs().join("audit.log");
+    wait_for("the audit log has both", Duration::from_secs(30), || {
+        let log = std::fs::read_to_string(&file)?;
+        let events = log
+            .lines()
+            .filter_map(|it| serde_json::from_str::<Value>(it).ok());
+        let hers = |it: &Value| {
+            it["impersonatedUser"]["username"] == "alice"
+                && it["objectRef"]["namespace"] == scene.kubectl.namespace
+        };
+        let hers: Vec<_> = events.filter(hers).collect();
+        let edited = hers.iter().any(|it| {
+            it["objectRef"]["name"] == name
+                && it["requestObject"]["spec"]["deletionPolicy"] == "Delete"
+        });
+        let read = hers
+            .iter()
+            .any(|it| it["objectRef"]["name"] == secret && it["level"] == "Metadata");
+        Ok((edited && read).then_some(log))
+    })
 }
 
 /// Generated passwords by name, decoded.

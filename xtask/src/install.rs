@@ -124,6 +124,7 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         "classes": classes,
         // Nodes are lost often here, and nobody waits for them.
         "replaceAfterSeconds": 10,
+        "certManager": true,
         "exposure": {"domain": "db.test", "types": ["LoadBalancer", "NodePort", "PodAddress"]},
         // There is no operator of Prometheus here.
         "metrics": {"enabled": true, "podMonitors": false},

@@ -46,6 +46,14 @@ pub struct AccountSpec {
     /// When it gets a new password; never when absent.
     #[serde(default, skip_serializing_if = "Rotation::is_absent")]
     pub rotation: Rotation,
+    /// Secret with the key `password` and the label backlot.dev/account=NAME. Backlot makes the password when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub password_secret: Option<String>,
+    /// Other namespaces that get the binding, too, once they have a Secret that asks for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    pub binding_namespaces: Vec<String>,
 }
 
 /// What members have confirmed.

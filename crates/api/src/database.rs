@@ -16,7 +16,7 @@ pub use crate::group::{
 };
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
-pub use crate::tls::{Rotation, Tls, TlsMode, TlsStatus};
+pub use crate::tls::{IssuerRef, Rotation, Tls, TlsMode, TlsStatus};
 
 /// What a user wants of a database cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -65,3 +65,9 @@ pub const APPROVED: &str = "backlot.dev/approved";
 pub const FULL_AT: &str = "backlot.dev/full-at";
 /// Finalizer of Accounts: the engine drops the user first.
 pub const DROP_USER: &str = "backlot.dev/drop-user";
+/// On a Secret of somebody else's: name of the Account that may read its password, or put its binding into it.
+pub const ACCOUNT: &str = "backlot.dev/account";
+/// On a Secret that asks for a binding: namespace of that Account.
+pub const ACCOUNT_NAMESPACE: &str = "backlot.dev/account-namespace";
+/// Finalizer of a `DatabaseObject` with `deletionPolicy: Delete`.
+pub const DROP_OBJECT: &str = "backlot.dev/drop-object";

@@ -22,6 +22,11 @@ pub mod database_class;
     reason = "each printer column has a type and a path"
 )]
 pub mod database_image;
+#[expect(
+    clippy::duplicated_attributes,
+    reason = "each printer column has a type and a path"
+)]
+pub mod database_object;
 mod exposure;
 mod group;
 pub mod job;
@@ -49,6 +54,7 @@ pub use backup_store::{BackupStore, BackupStoreSpec};
 pub use database::{Database, DatabaseSpec, DatabaseStatus};
 pub use database_class::{DatabaseClass, DatabaseClassSpec, DatabaseClassStatus};
 pub use database_image::{DatabaseImage, DatabaseImageSpec};
+pub use database_object::DatabaseObject;
 pub use operation::{Operation, OperationSpec, OperationStatus};
 pub use scalar::Scalar;
 pub use shared::Shared;
@@ -63,6 +69,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         Database::crd(),
         DatabaseClass::crd(),
         DatabaseImage::crd(),
+        DatabaseObject::crd(),
         Operation::crd(),
     ]
 }

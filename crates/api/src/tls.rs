@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// TLS, with certificates of the Database's own authority.
+/// TLS, with certificates of the Database's own authority or of cert-manager.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
@@ -20,6 +20,41 @@ pub struct Tls {
     /// When the authority is replaced, with all keys; every 5 years when absent.
     #[serde(default, skip_serializing_if = "Rotation::is_absent")]
     pub rotation: Rotation,
+    /// Who signs, by cert-manager; an authority of the Database's own when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer_ref: Option<IssuerRef>,
+}
+
+/// An issuer of cert-manager, named as in its Certificates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IssuerRef {
+    /// Its name.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// `ClusterIssuer`, or the kind of an external issuer; `Issuer` when absent.
+    #[serde(default = "IssuerRef::usual_kind")]
+    #[schemars(length(min = 1, max = 63))]
+    pub kind: String,
+    /// API group of an external issuer.
+    #[serde(default = "IssuerRef::usual_group")]
+    #[schemars(length(min = 1, max = 253))]
+    pub group: String,
+}
+
+impl IssuerRef {
+    fn usual_kind() -> String {
+        "Issuer".to_owned()
+    }
+
+    fn usual_group() -> String {
+        "cert-manager.io".to_owned()
+    }
+}
+
+impl std::fmt::Display for IssuerRef {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} {}", self.kind, self.name)
+    }
 }
 
 impl Tls {

@@ -82,7 +82,7 @@ pub async fn print(client: Client, question: Question) -> Result<()> {
         ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
     }
     let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
-        "tls": manifest.tls, "accounts": manifest.accounts});
+        "tls": manifest.tls, "accounts": manifest.accounts, "objects": manifest.objects});
     let more = if question.part.is_none() {
         changes(manifest)
     } else {
@@ -115,11 +115,20 @@ fn changes(manifest: &Manifest) -> String {
             it.access, it.kind, it.description
         )
     });
+    let objects = manifest.objects.iter().map(|(kind, it)| {
+        let keys = it.config.keys().cloned().collect::<Vec<_>>().join(", ");
+        let keys = if keys.is_empty() { "none" } else { &keys };
+        format!(
+            "Objects of the kind {kind}: {}. Settings: {keys}.",
+            it.description
+        )
+    });
     let lines: Vec<_> = resize
         .chain(ranges)
         .chain(tasks)
         .chain(tls)
         .chain(grants)
+        .chain(objects)
         .collect();
     if lines.is_empty() {
         String::new()

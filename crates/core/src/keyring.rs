@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backlot_api::database::IssuerRef;
 use backlot_standard::tls::{AUTHORITIES, PEER, SERVER, Stage, TlsView};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
@@ -33,6 +34,9 @@ pub struct Keyring {
     pub server: Pair,
     /// What that was made for.
     pub issued: Terms,
+    /// When that ends, if an issuer has decided it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends: Option<Timestamp>,
     /// What members were told last, for a Database that has lost its status or takes the volumes back.
     pub stage: Stage,
 }
@@ -41,8 +45,11 @@ pub struct Keyring {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Authority {
-    /// Its own certificate; the key never reaches a member.
+    /// Its own certificate; the key never reaches a member. That of an issuer is not known.
     pub root: Pair,
+    /// Who signs for it, unless the operator does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<IssuerRef>,
     /// What members know each other by when all else has expired. It is its own signer, and no client trusts it.
     pub peer: Pair,
     /// When it was made.
@@ -103,10 +110,25 @@ pub struct Order {
     pub request_id: Option<String>,
     /// The stage in status.
     pub stage: Stage,
+    /// `spec.tls.issuerRef`.
+    pub issuer: Option<IssuerRef>,
+    /// The key for which an issuer is asked, in PEM, once there is one.
+    pub requested_key: Option<String>,
+}
+
+/// What an issuer has answered.
+#[derive(Clone, Debug)]
+pub struct Signed {
+    /// Its authority, without a key.
+    pub root: Pair,
+    /// The certificate, with its chain.
+    pub server: Pair,
+    /// When that ends.
+    pub ends: Timestamp,
 }
 
 /// Who makes keys.
-pub trait Issuer {
+pub trait Keymaker {
     /// Why it could not.
     type Error;
     /// A root that holds for ten years, and a certificate for members only.
@@ -116,20 +138,43 @@ pub trait Issuer {
 }
 
 impl Order {
-    /// The keyring after the step.
-    pub fn carry_out<I: Issuer>(&self, issuer: &I) -> Result<Keyring, I::Error> {
+    /// The issuer whose certificate the step needs, if any. A new one is asked only to learn its authority.
+    pub fn signer(&self) -> Option<&IssuerRef> {
+        let Some(old) = &self.keyring else {
+            return self.issuer.as_ref();
+        };
+        match self.step {
+            Step::Announce => self.issuer.as_ref(),
+            Step::Issue => old.authority.issuer.as_ref(),
+            Step::Switch => old.next.as_ref()?.issuer.as_ref(),
+            Step::Trust | Step::Retire | Step::Note => None,
+        }
+    }
+
+    /// The keyring after the step; `signed` is the answer of the [`signer`](Self::signer). One by an authority that nobody
+    /// trusts yet is not served: that authority is announced.
+    pub fn carry_out<K: Keymaker>(
+        &self,
+        maker: &K,
+        signed: Option<&Signed>,
+    ) -> Result<Keyring, K::Error> {
         let new = || {
-            issuer.authority(&self.terms).map(|(root, peer)| Authority {
-                root,
+            maker.authority(&self.terms).map(|(root, peer)| Authority {
+                root: signed.map_or(root, |it| it.root.clone()),
+                issuer: self.signer().cloned(),
                 peer,
                 since: self.terms.since,
                 request_id: self.request_id.clone(),
             })
         };
-        let signed = |authority: Authority, next: Option<Authority>, previous| {
+        let by = |authority: Authority, next: Option<Authority>, previous| {
             Ok(Keyring {
-                server: issuer.certificate(&authority.root, &self.terms)?,
+                server: match signed {
+                    Some(it) => it.server.clone(),
+                    None => maker.certificate(&authority.root, &self.terms)?,
+                },
                 issued: self.terms.clone(),
+                ends: signed.map(|it| it.ends),
                 stage: self.stage,
                 trusted_since: next
                     .as_ref()
@@ -139,40 +184,43 @@ impl Order {
                 previous,
             })
         };
-        let Some(old) = self.keyring.clone() else {
-            return signed(new()?, None, None);
+        let Some(mut ring) = self.keyring.clone() else {
+            return by(new()?, None, None);
         };
-        match (self.step, old.next.clone()) {
-            (Step::Announce, _) => Ok(Keyring {
-                next: Some(new()?),
-                ..old
-            }),
-            (Step::Retire, _) => Ok(Keyring {
-                previous: None,
-                ..old
-            }),
-            (Step::Note, _) => Ok(Keyring {
-                stage: self.stage,
-                ..old
-            }),
-            (Step::Trust, _) => Ok(Keyring {
-                trusted_since: Some(self.terms.since),
-                ..old
-            }),
-            (Step::Switch, Some(next)) => signed(next, None, Some(old.authority)),
-            (Step::Issue | Step::Switch, next) => signed(old.authority, next, old.previous),
+        let signs = |authority: &Authority| signed.is_none_or(|it| it.root == authority.root);
+        match (self.step, ring.next.clone()) {
+            (Step::Switch, Some(next)) if signs(&next) => {
+                return by(next, None, Some(ring.authority));
+            }
+            (Step::Issue, next) if signs(&ring.authority) => {
+                return by(ring.authority, next, ring.previous);
+            }
+            (Step::Announce | Step::Issue | Step::Switch, _) => {
+                (ring.next, ring.trusted_since) = (Some(new()?), None);
+            }
+            (Step::Retire, _) => ring.previous = None,
+            (Step::Note, _) => ring.stage = self.stage,
+            (Step::Trust, _) => ring.trusted_since = Some(self.terms.since),
         }
-    }
-}
-
-impl Terms {
-    /// When it ends.
-    pub fn not_after(&self) -> Timestamp {
-        after(self.since, self.duration)
+        Ok(ring)
     }
 }
 
 impl Keyring {
+    /// Key in the cluster's Secret of [`Order::requested_key`].
+    pub const REQUESTED_KEY: &str = "requested.key";
+
+    /// When the certificate ends.
+    pub fn not_after(&self) -> Timestamp {
+        self.ends
+            .unwrap_or_else(|| after(self.issued.since, self.issued.duration))
+    }
+
+    /// Who signs once all that was announced is done.
+    pub(crate) fn newest(&self) -> &Authority {
+        self.next.as_ref().unwrap_or(&self.authority)
+    }
+
     /// Its key in the cluster's Secret.
     pub const ENTRY: &str = "secret.tls.json";
 
@@ -190,7 +238,9 @@ impl Keyring {
 
     /// Whom clients are to trust, in PEM.
     pub fn roots(&self) -> String {
-        self.authorities().map(|it| &*it.root.certificate).collect()
+        let mut seen = BTreeSet::new();
+        let roots = self.authorities().map(|it| &*it.root.certificate);
+        roots.filter(|it| seen.insert(*it)).collect()
     }
 
     /// The files that members get.
@@ -206,12 +256,20 @@ impl Keyring {
 
     /// What the view says of it.
     pub fn view(&self, stage: Stage) -> TlsView {
-        let trusted: BTreeSet<_> = self.authorities().map(|it| &it.root.fingerprint).collect();
+        let trusted: BTreeSet<_> = self.authorities().map(|it| &it.peer.fingerprint).collect();
+        let authorities = gates::hash(&json!(trusted));
+        let mut content = vec![self.server.fingerprint.clone(), self.roots()];
+        // An issuer's root may stay while members get other certificates of their own.
+        content.extend(
+            self.authorities()
+                .any(|it| it.issuer.is_some())
+                .then(|| authorities.clone()),
+        );
         TlsView {
-            authorities: gates::hash(&json!(trusted)),
+            authorities,
             stage,
-            digest: gates::hash(&json!([self.server.fingerprint, self.roots()])),
-            not_after: self.issued.not_after().as_second(),
+            digest: gates::hash(&json!(content)),
+            not_after: self.not_after().as_second(),
             server: self.server.fingerprint.clone(),
             peer: self.authority.peer.fingerprint.clone(),
         }

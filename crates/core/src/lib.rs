@@ -10,6 +10,7 @@ pub mod accounts;
 pub mod acts;
 pub mod build;
 pub mod class;
+pub mod declared;
 pub mod homes;
 pub mod keyring;
 pub mod ledger;

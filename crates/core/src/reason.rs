@@ -1,6 +1,9 @@
 //! Why something is as it is. The same reason is the condition's reason, the event's reason and the
 //! metric's label; the message says what, why, and what to do.
 
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+
 /// Something that is going on or stands in the way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
@@ -108,4 +111,26 @@ pub(crate) fn truncate(message: &str) -> String {
         message.push('…');
     }
     message
+}
+
+/// The condition `Ready` of a resource that has no other: what is well, or why not.
+pub(crate) fn ready(
+    outcome: Result<String, Refusal>,
+    before: &[Condition],
+    observed_generation: Option<i64>,
+    now: Timestamp,
+) -> Condition {
+    let (status, reason, message) = match outcome {
+        Ok(message) => ("True", "Ready", message),
+        Err(why) => ("False", why.reason, why.message),
+    };
+    let same = before.iter().find(|it| it.status == status);
+    Condition {
+        type_: "Ready".to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message: truncate(&message),
+        observed_generation,
+        last_transition_time: same.map_or(Time(now), |it| it.last_transition_time.clone()),
+    }
 }

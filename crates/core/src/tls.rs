@@ -19,6 +19,8 @@ use crate::{cluster, names};
 
 /// Half of the life of an authority.
 const AUTHORITY: SignedDuration = SignedDuration::from_hours(24 * 1825);
+/// Least life of a certificate that is counted with, whatever an issuer gives.
+const SHORTEST: SignedDuration = SignedDuration::from_mins(1);
 
 /// The stage at which a mode is reached.
 pub(crate) fn goal(mode: TlsMode) -> Stage {
@@ -113,7 +115,7 @@ pub(crate) fn advance(
         .as_ref()
         .filter(|_| heard.peek().is_some() && heard.all(has_files));
     let not_after = served
-        .map(|it| Time(it.issued.not_after()))
+        .map(|it| Time(it.not_after()))
         .or_else(|| before?.not_after.clone());
     plan.tls = Some(TlsStatus {
         mode: tls.mode,
@@ -164,17 +166,25 @@ fn next_step(
         return (now, Step::Note);
     }
     let fits = issued.names == terms.names && issued.duration == terms.duration;
-    let renewal = if fits {
-        after(issued.since, issued.duration / 3 * 2)
-    } else {
-        now
+    let life = keyring
+        .not_after()
+        .duration_since(issued.since)
+        .max(SHORTEST);
+    // An issuer that is given up, or signs by another authority now, has no more for what clients trust.
+    let is_spent = authority.issuer.is_some()
+        && (authority.issuer != tls.issuer || keyring.newest().root != authority.root);
+    let (renewal, latest) = match (is_spent, fits) {
+        (true, _) => (Timestamp::MAX, keyring.not_after()),
+        (false, true) => (after(issued.since, life / 3 * 2), Timestamp::MAX),
+        (false, false) => (now, Timestamp::MAX),
     };
     let rotation = match (&keyring.next, &keyring.previous) {
-        (Some(_), _) => is_taken.then(|| match keyring.trusted_since {
-            Some(since) => (after(since, tls.rotation.overlap), Step::Switch),
+        (_, Some(_)) => is_taken.then_some((now, Step::Retire)),
+        _ if keyring.newest().issuer != tls.issuer => Some((now, Step::Announce)),
+        (Some(_), None) => is_taken.then(|| match keyring.trusted_since {
+            Some(since) => (after(since, tls.rotation.overlap).min(latest), Step::Switch),
             None => (now, Step::Trust),
         }),
-        (None, Some(_)) => is_taken.then_some((now, Step::Retire)),
         (None, None) if tls.rotation.is_asked(authority.request_id.as_ref()) => {
             Some((now, Step::Announce))
         }
@@ -188,6 +198,20 @@ fn next_step(
         .unwrap_or((renewal, Step::Issue))
 }
 
+/// Those of a certificate that is made now.
+fn terms(snapshot: &Snapshot, wanted: &Wanted, tls: &WantedTls) -> Terms {
+    let domain = &snapshot.operator.cluster_domain;
+    let mut names = names::certified(&wanted.name, &wanted.namespace, domain);
+    let outside = wanted.exposure.iter();
+    names.extend(outside.flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))));
+    Terms {
+        names,
+        // As certificates and status have it.
+        since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
+        duration: tls.duration,
+    }
+}
+
 fn keep_keys(
     snapshot: &Snapshot,
     (wanted, tls): (&Wanted, &WantedTls),
@@ -198,23 +222,13 @@ fn keep_keys(
     let Some(secret) = &snapshot.objects.secret else {
         return;
     };
-    let mut names = names::certified(
-        &wanted.name,
-        &wanted.namespace,
-        &snapshot.operator.cluster_domain,
-    );
-    names.extend(
-        wanted
-            .exposure
-            .iter()
-            .flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))),
-    );
-    let terms = Terms {
-        names,
-        // As certificates and status have it.
-        since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
-        duration: tls.duration,
-    };
+    let announced = keyring.as_ref().map(|it| it.newest().issuer.as_ref());
+    if let Some(issuer) = tls.issuer.as_ref().filter(|it| announced != Some(Some(it))) {
+        let message = format!("{issuer} is asked for a certificate");
+        plan.activities
+            .push(working("CertificateRequested", message));
+    }
+    let terms = terms(snapshot, wanted, tls);
     let (at, step) = keyring.as_ref().map_or((terms.since, Step::Issue), |it| {
         next_step(it, tls, &terms, is_taken)
     });
@@ -247,6 +261,9 @@ fn keep_keys(
             terms,
             request_id,
             stage: tls.stage,
+            issuer: tls.issuer.clone(),
+            requested_key: entry(secret, Keyring::REQUESTED_KEY)
+                .map(|it| String::from_utf8_lossy(it).into_owned()),
         }),
     });
 }
@@ -268,10 +285,17 @@ pub(crate) fn verdict(
         return (false, "TlsChanging", "members were not told yet".to_owned());
     };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
-    let rotation = match keyring.map(|it| (it.next.map(|_| it.trusted_since), it.previous)) {
+    let rotation = match keyring.map(|it| {
+        let latest = it
+            .authority
+            .issuer
+            .as_ref()
+            .map_or(Timestamp::MAX, |_| it.not_after());
+        let switch = |since| after(since, tls.rotation.overlap).min(latest);
+        (it.next.map(|_| it.trusted_since.map(switch)), it.previous)
+    }) {
         Some((Some(None), _)) => "; members and bindings are told of another authority".to_owned(),
-        Some((Some(Some(since)), _)) => {
-            let at = after(since, tls.rotation.overlap);
+        Some((Some(Some(at)), _)) => {
             format!("; bindings have a new authority, which signs from {at} on")
         }
         Some((None, Some(_))) => {

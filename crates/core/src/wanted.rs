@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
 use backlot_api::database::{
-    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Placement, TlsMode,
+    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, IssuerRef, Placement, TlsMode,
 };
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest, Port};
 use backlot_standard::tls::Stage;
@@ -105,6 +105,8 @@ pub struct WantedTls {
     pub duration: SignedDuration,
     /// When the authority is replaced.
     pub rotation: Schedule,
+    /// Who is to sign, unless the operator is.
+    pub issuer: Option<IssuerRef>,
 }
 
 impl WantedTls {

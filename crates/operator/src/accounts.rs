@@ -61,7 +61,7 @@ impl<A: Agents> Controller for Accounts<A> {
         let (operator, caches) = (&self.0, &self.0.caches);
         // Asked before they are read: those that are not listed yet would be locked.
         let are_known = caches.know_accounts(&key.namespace);
-        let accounts: Vec<_> = caches
+        let accounts: Vec<Shared<Account>> = caches
             .accounts
             .group(key)
             .into_iter()
@@ -84,18 +84,29 @@ impl<A: Agents> Controller for Accounts<A> {
         }
         let snapshot = operator.snapshot(key, epoch);
         let wanted = snapshot.as_ref().and_then(validate::routed);
+        let lent = accounts.iter().flat_map(|it| caches.lent_to(it));
+        let lent: Vec<_> = lent.map(Shared::from).collect();
         let step = accounts::step(&Facts {
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
             wanted: wanted.as_ref(),
             accounts: &accounts,
             secrets: &secrets,
+            lent: &lent,
             password: &|| pki::password(Generate::default()),
         });
         let (writer, mut failure) = (Writer::new(operator.client.clone()), None);
         for (snapshot, write) in snapshot.iter().cycle().zip(&step.writes) {
             failure = writer
                 .write(&snapshot.database, write)
+                .await
+                .err()
+                .map(Failure::from)
+                .or(failure);
+        }
+        for copy in &step.copies {
+            failure = writer
+                .apply_elsewhere(copy)
                 .await
                 .err()
                 .map(Failure::from)

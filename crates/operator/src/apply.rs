@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use backlot_api::{Database, FIELD_MANAGER, labels};
 use backlot_core::build::{self, Kind, Object, SecretOrder};
-use backlot_core::keyring::Keyring;
+use backlot_core::keyring::{Keyring, Order};
 use backlot_core::plan::{Activity, Succession, Target, Write, stuck};
 use backlot_core::snapshot::{annotation, belongs_to};
 use backlot_kubeio::cache::Key;
@@ -19,6 +19,7 @@ use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
+use crate::cert_manager::Request;
 use crate::certificates::Own;
 use crate::pki::{self, PkiError};
 
@@ -56,6 +57,9 @@ pub enum ApplyError {
         /// Its name.
         name: String,
     },
+    /// cert-manager gives no certificate.
+    #[error("spec.tls.issuerRef: {0}")]
+    Issuer(String),
     /// Keys could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -70,6 +74,7 @@ impl ApplyError {
         let reason = match self {
             Self::Stale { .. } => return None,
             Self::NameTaken { .. } => "NameTaken",
+            Self::Issuer(_) => "CertificateNotIssued",
             Self::Api { source, .. } if matches!(&**source, kube::Error::Api(status) if status.code == 403) => {
                 "WriteRefused"
             }
@@ -120,12 +125,7 @@ impl Writer {
         let key = Key::of(database);
         match write {
             Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
-            Write::Keyring { target, order } => {
-                let keyring = serde_json::to_vec(&order.carry_out(&Own(key.to_string()))?)?;
-                tracing::info!(database = %key, step = ?order.step, "keys for TLS");
-                let patch = json!({"data": {Keyring::ENTRY: BASE64.encode(keyring)}});
-                self.patch(&key, target, &patch).await
-            }
+            Write::Keyring { target, order } => self.keyring(database, target, order).await,
             Write::Succession(succession) => self.succeed(&key, succession).await,
             Write::Create(object) => self.create(&key, object).await,
             Write::Apply(object) => {
@@ -141,6 +141,57 @@ impl Writer {
             Write::Resize { target, resources } => self.resize(&key, target, resources).await,
             Write::Delete { target, why } => self.delete(database, target, why).await,
         }
+    }
+
+    /// A step that needs an issuer is done in several passes: the key is stored, the issuer asked, its answer taken.
+    async fn keyring(
+        &self,
+        database: &Database,
+        target: &Target,
+        order: &Order,
+    ) -> Result<(), ApplyError> {
+        let key = Key::of(database);
+        let (request, signed) = match (order.signer(), &order.requested_key) {
+            (None, _) => (None, None),
+            (Some(_), None) => {
+                let new = rcgen::KeyPair::generate()
+                    .map_err(PkiError::from)?
+                    .serialize_pem();
+                let patch = json!({"data": {Keyring::REQUESTED_KEY: BASE64.encode(new)}});
+                return self.patch(&key, target, &patch).await;
+            }
+            (Some(issuer), Some(own)) => {
+                let request =
+                    Request::new(self.client.clone(), database, issuer, (own, &order.terms));
+                let request = request.map_err(PkiError::from)?;
+                let Some(signed) = request.answer().await.map_err(ApplyError::Issuer)? else {
+                    return Ok(());
+                };
+                (Some(request), Some(signed))
+            }
+        };
+        let keyring = order.carry_out(&Own(key.to_string()), signed.as_ref())?;
+        tracing::info!(database = %key, step = ?order.step, "keys for TLS");
+        let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
+        let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
+        self.patch(&key, target, &patch).await?;
+        if let Some(request) = request {
+            request.withdraw().await;
+        }
+        Ok(())
+    }
+
+    /// Patches an object in the namespace that it names itself.
+    pub(crate) async fn apply_elsewhere(&self, object: &Object) -> Result<(), ApplyError> {
+        let namespace = object.body["metadata"]["namespace"]
+            .as_str()
+            .unwrap_or_default();
+        let key = Key {
+            namespace: namespace.to_owned(),
+            name: object.name.clone(),
+        };
+        self.merge(&key, object.kind, &object.name, &object.body)
+            .await
     }
 
     async fn create(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {

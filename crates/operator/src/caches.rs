@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backlot_api::{
-    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, Operation,
-    VolumeSnapshot, labels,
+    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
+    Operation, VolumeSnapshot, labels,
 };
 use backlot_core::snapshot::{belongs_to, label};
 use backlot_core::{accounts, class, names, origin, pods};
@@ -50,6 +50,10 @@ pub struct Caches {
     pub operations: Arc<Cache<Operation>>,
     /// Accounts, by Database, which does not wait for them either.
     pub accounts: Arc<Cache<Account>>,
+    /// Objects that people declare within Databases.
+    pub declared: Arc<Cache<DatabaseObject>>,
+    /// Secrets of others that are lent to Accounts, by the Account's name.
+    pub lent: Arc<Cache<Secret>>,
     /// Backups, by Database. Databases do not wait for them either, nor for what follows.
     pub backups: Arc<Cache<Backup>>,
     /// VolumeSnapshots that Backlot made; they are watched once `snapshots_needed` was told.
@@ -91,6 +95,10 @@ impl Default for Caches {
             images: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             operations: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
+            declared: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            lent: Cache::new(
+                Rules::whole(Grouping::Label(labels::ACCOUNT)).slimmed(accounts::slim_lent),
+            ),
             backups: Cache::new(Rules::whole(ours).slimmed(label_backup)),
             volume_snapshots: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
             snapshots_needed: Arc::default(),
@@ -125,8 +133,24 @@ impl Caches {
 
     /// Whether all is known of the Accounts in a namespace, too.
     pub fn know_accounts(&self, namespace: &str) -> bool {
-        let lists = ["", namespace].map(|scope| self.accounts.first_list(scope));
-        self.know(namespace) && lists.contains(&FirstList::Arrived)
+        let has = |scope| {
+            [self.accounts.first_list(scope), self.lent.first_list(scope)]
+                == [FirstList::Arrived; 2]
+        };
+        self.know(namespace) && (has("") || has(namespace))
+    }
+
+    /// Secrets that may be lent to an Account.
+    pub fn lent_to(&self, account: &Account) -> Vec<Arc<Secret>> {
+        let others = account.spec.binding_namespaces.iter().cloned();
+        let key = |namespace| Key {
+            namespace,
+            name: account.name_any(),
+        };
+        let namespaces = account.namespace().into_iter().chain(others);
+        namespaces
+            .flat_map(|it| self.lent.group(&key(it)))
+            .collect()
     }
 
     /// Whether all is known of the backups in a namespace, too; `own` is the operator's.

@@ -2,7 +2,7 @@
 //!
 //! They are ECDSA P-256, which every client takes, and have an authority of their own: that of agents (`pki`) is not for clients.
 
-use backlot_core::keyring::{Issuer, Pair, Terms};
+use backlot_core::keyring::{Keymaker, Pair, Terms};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
@@ -16,7 +16,7 @@ use crate::pki::PkiError;
 const SKEW: SignedDuration = SignedDuration::from_hours(1);
 const ROOT: SignedDuration = SignedDuration::from_hours(24 * 3650);
 
-/// The issuer for the cluster with this name, `namespace/name`.
+/// The keymaker for the cluster with this name, `namespace/name`.
 pub struct Own(pub String);
 
 impl Own {
@@ -60,7 +60,7 @@ fn pair(certificate: &Certificate, key: &KeyPair) -> Pair {
     }
 }
 
-impl Issuer for Own {
+impl Keymaker for Own {
     type Error = PkiError;
 
     fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), PkiError> {

@@ -16,6 +16,7 @@ pub mod certificates;
 pub mod class;
 pub mod connection;
 pub mod context;
+pub mod declared;
 pub mod metrics;
 pub mod pki;
 pub mod protection;
@@ -26,6 +27,7 @@ pub mod server;
 pub mod settings;
 
 mod calls;
+mod cert_manager;
 mod events;
 mod memory;
 mod monitor;

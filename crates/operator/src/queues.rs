@@ -17,6 +17,7 @@ pub struct Queues {
     pub(crate) routes: Arc<Queue>,
     pub(crate) operations: Arc<Queue>,
     pub(crate) accounts: Arc<Queue>,
+    pub(crate) declared: Arc<Queue>,
     pub(crate) protection: Arc<Queue>,
     pub(crate) stores: Arc<Queue>,
 }
@@ -32,6 +33,7 @@ impl Queues {
             routes: Arc::new(Queue::new(|_| Rank::Urgent)),
             operations: Arc::new(Queue::new(|_| Rank::Urgent)),
             accounts: Arc::new(Queue::new(|_| Rank::Urgent)),
+            declared: Arc::new(Queue::new(|_| Rank::Urgent)),
             protection: Arc::new(Queue::new(|_| Rank::Urgent)),
             stores: Arc::new(Queue::new(|_| Rank::Urgent)),
         }

@@ -27,6 +27,7 @@ use crate::agents::NetworkAgents;
 use crate::caches::Caches;
 use crate::class::{Classes, Inspector};
 use crate::context::{LostImages, Operator};
+use crate::declared::Declared;
 use crate::metrics::Metrics;
 use crate::protection::{Protection, Stores, restored};
 use crate::queues::Queues;
@@ -163,6 +164,8 @@ fn start_controllers(
         leadership,
         metrics,
     );
+    let declared = Declared(Arc::clone(operator));
+    start(declared, 2, &queues.declared, leadership, metrics);
     let look_at = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
         let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
         tokio::spawn(touch_when_leading(
@@ -174,6 +177,7 @@ fn start_controllers(
     look_at(&queues.databases, |it| it.databases.keys());
     look_at(&queues.classes, |it| it.classes.keys());
     look_at(&queues.operations, |it| it.operations.keys());
+    look_at(&queues.declared, |it| it.declared.keys());
     look_at(&queues.accounts, |it| {
         [it.accounts.keys(), it.databases.keys()].concat()
     });
@@ -363,6 +367,24 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         &caches.accounts,
         touching(&[&queues.accounts]),
     );
+    let (queue, accounts) = (Arc::clone(&queues.accounts), Arc::clone(&caches.accounts));
+    let lent = move |to: Key| {
+        let is_meant = |key: &Key| {
+            accounts
+                .group(key)
+                .iter()
+                .any(|it| it.metadata.name.as_ref() == Some(&to.name))
+        };
+        accounts
+            .keys()
+            .into_iter()
+            .filter(is_meant)
+            .for_each(|key| queue.touch(&key));
+    };
+    let declared = touching(&[&queues.declared]);
+    watch_kind(client, scope, Config::default(), &caches.declared, declared);
+    let labelled = Config::default().labels(labels::ACCOUNT);
+    watch_kind(client, scope, labelled, &caches.lent, lent);
     let both = touching(&[&queues.databases, &queues.accounts]);
     watch_kind(client, scope, ours.clone(), &caches.secrets, both);
     watch_kind(client, scope, ours.clone(), &caches.services, one());

@@ -14,6 +14,7 @@ pub mod environment;
 pub mod layout;
 pub mod manifest;
 pub mod metrics;
+pub mod objects;
 pub mod operation;
 pub mod request;
 pub mod result;

@@ -64,6 +64,9 @@ pub struct Manifest {
     /// What accounts can be; absent where the image has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
+    /// Kinds of objects that people may declare, by the engine's word for them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub objects: BTreeMap<String, crate::objects::ObjectKind>,
     /// Limits of a start.
     #[serde(default)]
     pub startup: Startup,

@@ -48,6 +48,7 @@ verbs! {
     Reconfigure = "reconfigure": "Apply live settings; answer values read back and keys that wait \
                                   for a restart.",
     Account = "account": "Bring all accounts to what is wanted.",
+    Object = "object": "Read, make, change or drop an object that a person has declared.",
     RotateSecret = "rotate-secret": "Add, use or drop a version of a secret.",
     Recover = "recover": "After a lost quorum, only on a person's order.",
     Maintain = "maintain": "A declared maintenance task.",
@@ -177,6 +178,7 @@ impl Verb {
             Verb::Follow => rule(Election, Any, Self_, 30, true),
             Verb::Salvage => rule(Data, Stopped, Self_, 600, true),
             Verb::Account => rule(Lifecycle, Running, RunsOn::Every, 60, false),
+            Verb::Object => rule(Lifecycle, Running, RunsOn::Any, 8, false),
             Verb::RotateSecret => rule(Lifecycle, Running, RunsOn::Every, 30, false),
             Verb::Recover => rule(Lifecycle, Stopped, Self_, 120, false),
             Verb::Maintain => rule(Data, Running, Self_, 600, true),

@@ -50,6 +50,13 @@ spec:
     - name: containers
       expression: >-
         variables.pods.map(pod, pod.spec.containers + pod.spec.?initContainers.orValue([]))
+    # Whether a Secret has asked for the binding of an Account, and gets nothing but entries.
+    - name: isLent
+      expression: >-
+        size(variables.secrets) > 0 && oldObject != null &&
+        dyn(oldObject).metadata.?labels[?'backlot.dev/account-namespace'].hasValue() &&
+        dyn(oldObject).metadata.?labels == dyn(object).metadata.?labels &&
+        dyn(oldObject).metadata.?annotations == dyn(object).metadata.?annotations
     # Each volume that is changed, as it was and as it is to be.
     - name: volumes
       expression: >-
@@ -59,7 +66,7 @@ spec:
     # Volumes are made by storage drivers, and have labels of their own.
     - message: The operator changes only objects labelled app.kubernetes.io/managed-by=backlot.
       expression: >-
-        size(variables.volumes) > 0 || size(variables.trials) > 0 ||
+        size(variables.volumes) > 0 || size(variables.trials) > 0 || variables.isLent ||
         [dyn(oldObject), dyn(object)].all(state, state == null ||
           state.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'backlot')
     - message: The operator creates and deletes only Databases in which backups are tried.

@@ -2,7 +2,7 @@
 Backlot's label only; what it writes is narrowed further by admission.yaml. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
-  resources: [accounts, databases, operations]
+  resources: [accounts, databaseobjects, databases, operations]
   verbs: [list, watch]
 - apiGroups: [backlot.dev]
   resources: [backups]
@@ -44,6 +44,11 @@ Backlot's label only; what it writes is narrowed further by admission.yaml. */ -
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create]
+{{- if .Values.certManager }}
+- apiGroups: [cert-manager.io]
+  resources: [certificaterequests]
+  verbs: [get, create, delete]
+{{- end }}
 {{- end -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -65,10 +70,10 @@ rules:
   resources: [databases]
   verbs: [get, patch]
 - apiGroups: [backlot.dev]
-  resources: [accounts]
+  resources: [accounts, databaseobjects]
   verbs: [patch]
 - apiGroups: [backlot.dev]
-  resources: [accounts/status, backups/status, backupstores/status, databases/status, operations/status]
+  resources: [accounts/status, backups/status, backupstores/status, databaseobjects/status, databases/status, operations/status]
   verbs: [update]
 - apiGroups: [backlot.dev]
   resources: [databases/finalizers]

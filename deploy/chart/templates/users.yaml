@@ -9,7 +9,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, accounts/status, backups, backups/status, databases, databases/status, databases/scale, operations, operations/status]
+  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databases, databases/status, databases/scale, operations, operations/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -21,7 +21,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, backups, databases, databases/scale, operations]
+  resources: [accounts, backups, databaseobjects, databases, databases/scale, operations]
   verbs: [create, update, patch, delete, deletecollection]
 ---
 # Classes and stores belong to no namespace, so that no role within one can show them. They name

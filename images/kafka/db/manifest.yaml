@@ -1,4 +1,4 @@
-standard: "0.7"
+standard: "0.8"
 engine: kafka
 version: 4.1.2
 # Without members of `controller`, those of `data` are both. The leader is the active controller.
@@ -63,6 +63,18 @@ accounts:
     - {kind: groups, access: [Write], patterns: true,
        description: Consumer groups to join and to keep positions in}
     - {kind: transactions, access: [Write], patterns: true, description: Transactional ids}
+objects:
+  topic:
+    description: A topic with as many copies as the cluster gives by default
+    config:
+      partitions: {type: integer, minimum: 1, maximum: 10000,
+                   description: Can only rise; keys then go to other partitions}
+      retention.ms: {type: integer, minimum: -1, description: Older records go; -1 keeps all}
+      retention.bytes: {type: integer, minimum: -1, description: Of one partition; -1 keeps all}
+      cleanup.policy: {type: string, enum: [delete, compact, "compact,delete"],
+                       description: What becomes of old records}
+      max.message.bytes: {type: bytes, minimum: 1024, maximum: 104857600,
+                          description: Largest batch of records}
 # A member waits for a majority and reads all logs after a crash before it is up.
 startup: {maxSeconds: 3600}
 # Without a majority the server waits for it in vain, and is killed.

@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.7"
+standard: "0.8"
 engine: postgresql
 version: "15"
 components:
@@ -57,6 +57,13 @@ accounts:
   grants:
     - {kind: database, access: [Read, Write, Own], workload: app,
        description: "All its tables, also those that its owner makes later; Own makes a new one"}
+objects:
+  database:
+    description: One more database of the user app
+    config:
+      connection_limit: {type: integer, minimum: -1, maximum: 100000,
+                         description: Most sessions at once; -1 is any number}
+  extension: {description: "A trusted extension in a database, named like app.pg_trgm"}
 startup: {maxSeconds: 3600} # replay of WAL after a crash
 stop:
   sequence: # fast shutdown; then as if the power failed. SIGTERM would wait for clients.

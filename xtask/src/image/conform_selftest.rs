@@ -1,6 +1,8 @@
 //! The conformance kit tested with an image that breaks each rule on purpose: every check must
 //! catch its violation.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -17,10 +19,12 @@ use super::store::Store;
 
 /// Images that are tried at the same time: most of a trial is waiting for what never comes.
 const AT_ONCE: usize = 3;
+const FAKE: &str = "fake";
 
-/// An image made by lines of a Containerfile on top of the fake one, and the check that must see the
+/// An image made by lines of a Containerfile on top of another, and the check that must see the
 /// rule that it breaks.
 struct Trial {
+    base: &'static str,
     rule: &'static str,
     lines: &'static str,
     check: &'static str,
@@ -30,6 +34,7 @@ struct Trial {
 
 const fn by_lines(rule: &'static str, lines: &'static str, check: &'static str) -> Trial {
     Trial {
+        base: FAKE,
         rule,
         lines,
         check,
@@ -48,6 +53,14 @@ const fn sound(kind: &'static str, lines: &'static str, check: &'static str) -> 
 /// `crates/testkit/src/bin/fake-engine/breaks.rs`.
 const fn by_itself(rule: &'static str, check: &'static str) -> Trial {
     by_lines(rule, "", check)
+}
+
+/// A rule of TLS or accounts, which the fake engine does not have, broken by a script of `sed` for the verbs of a real one.
+const fn by_edit(rule: &'static str, script: &'static str, check: &'static str) -> Trial {
+    Trial {
+        base: "redis",
+        ..by_lines(rule, script, check)
+    }
 }
 
 /// Gives the fake image backups.
@@ -167,6 +180,36 @@ const TRIALS: &[Trial] = &[
         BACKS_UP,
         "broken-streams-restore-nothing",
     ),
+    by_edit(
+        "takes-clear-text",
+        "s/echo port 0/echo port 6379/",
+        "clear-text-is-refused",
+    ),
+    by_edit(
+        "keeps-its-certificate",
+        "s/SET $(doors |/& grep -v file |/; s,timeout 10 openssl s_client.*,cat $DB_SECRETS/tls/server.pem |,",
+        "tls-changes-while-it-serves",
+    ),
+    by_edit(
+        "readers-write",
+        "s/%R~/%RW~/",
+        "accounts-keep-to-their-grants",
+    ),
+    by_edit(
+        "keeps-deleted-users",
+        "s/ACL DELUSER/ECHO/",
+        "accounts-keep-to-their-grants",
+    ),
+    by_edit(
+        "has-one-password",
+        r"s/\[ab\] |/& tail -n 1 |/",
+        "passwords-overlap",
+    ),
+    by_edit(
+        "keeps-old-passwords",
+        "s/$name reset /$name /",
+        "passwords-overlap",
+    ),
     sound("backs-up", BACKS_UP, "backups-can-be-killed"),
     sound("backs-up", BACKS_UP, "backup-under-load-is-restored"),
     sound("backs-up", BACKS_UP, "broken-streams-restore-nothing"),
@@ -193,10 +236,14 @@ pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
     }
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
-    let fake = build(store, "fake")?;
-    engine.give(&fake)?;
     let folder = store.subfolder("conform-selftest")?;
     let named = |trial: &&Trial| only.is_empty() || only.iter().any(|name| is_called(trial, name));
+    let mut bases = BTreeMap::new();
+    for trial in TRIALS.iter().filter(named) {
+        if let Entry::Vacant(place) = bases.entry(trial.base) {
+            engine.give(place.insert(build(store, trial.base)?))?;
+        }
+    }
     let waiting = Mutex::new(TRIALS.iter().filter(named));
     let next = || {
         let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -205,7 +252,7 @@ pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
     let work = || {
         let mut missed = vec![];
         while let Some(trial) = next() {
-            let caught = judged(&kit, &engine, &fake, &folder, trial);
+            let caught = judged(&kit, &engine, &bases[trial.base], &folder, trial);
             let caught = caught.unwrap_or_else(|error| format!("NOT TRIED: {error:#}"));
             println!("{:<28} {:<36} {caught}", trial.rule, trial.check);
             if !caught.starts_with("caught") && !caught.starts_with("passed") {
@@ -230,16 +277,16 @@ pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
 fn judged(
     kit: &Kit,
     engine: &Engine,
-    fake: &Built,
+    base: &Built,
     folder: &Path,
     trial: &Trial,
 ) -> Result<String> {
     let folder = folder.join(format!("{}-{}", trial.rule, trial.check));
-    let reference = make(engine, fake, &folder, trial)?;
+    let reference = make(engine, base, &folder, trial)?;
     let results = folder.join("results");
     // Level 0 is always looked at.
     let is_static = !kit.names()?.contains(&trial.check.to_owned());
-    let arguments: &[&str] = match (is_static, trial.is_sound) {
+    let arguments: &[&str] = match (is_static, trial.is_sound || trial.base != FAKE) {
         (true, _) => &["--level", "0"],
         (_, true) => &["--only", trial.check, "--patience", "120"],
         _ => &["--only", trial.check, "--patience", "25"],
@@ -256,18 +303,21 @@ fn judged(
 }
 
 /// Builds the image of a trial, and answers what to call it.
-fn make(engine: &Engine, fake: &Built, folder: &Path, trial: &Trial) -> Result<String> {
+fn make(engine: &Engine, base: &Built, folder: &Path, trial: &Trial) -> Result<String> {
     let reference = format!("localhost/backlot/broken:{}-{}", trial.rule, trial.check);
     let user = if trial.rule == "root" {
         "0"
     } else {
         "10001:10001"
     };
+    let lines = match trial.base {
+        FAKE => trial.lines.to_owned(),
+        _ => format!("RUN sed -i '{}' /db/lib/*.sh /db/verbs/*", trial.lines),
+    };
     let text = format!(
-        "FROM {}\nUSER 0\nENV FAKE_BREAKS={}\n{}\nUSER {user}\n",
-        fake.by_content(),
+        "FROM {}\nUSER 0\nENV FAKE_BREAKS={}\n{lines}\nUSER {user}\n",
+        base.by_content(),
         trial.rule,
-        trial.lines
     );
     fs::create_dir_all(folder)?;
     fs::write(folder.join("Containerfile"), text)?;

@@ -6,7 +6,7 @@ use backlot_standard::status::EnginePhase;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use super::Facts;
+use super::{Facts, lent};
 use crate::ledger::{Entry, Ledger, Password};
 use crate::origin;
 use crate::reason::{Refusal, refuse};
@@ -33,6 +33,16 @@ pub(super) fn advance(
         return Err(refuse("AccountPending", "it is dropped"));
     }
     let schedule = check(account, offer, ledger)?;
+    let given = lent::password(facts, account);
+    let mut held = ledger
+        .0
+        .get(&username)
+        .into_iter()
+        .flat_map(|it| it.current.iter().chain(&it.next));
+    if let (Err(why), None) = (&given, held.next()) {
+        // The engine is told of no user that has no password.
+        return Err(why.clone());
+    }
     let entry = ledger.0.entry(username.clone()).or_default();
     if entry.drop {
         // Its finalizer was taken away, and this is another Account of the same name.
@@ -43,9 +53,11 @@ pub(super) fn advance(
     if is_bound && entry.since.is_none() {
         entry.since = Timestamp::from_second(facts.now.as_second()).ok();
     }
-    rotate(facts, &schedule, entry, due);
-    let is_asked = schedule.is_asked(entry.request_id.as_ref());
-    confirmed(snapshot, &username, entry)?;
+    // Without its Secret grants still go and overlaps still end.
+    let is_asked = rotate(facts, (&schedule, &given), entry, due);
+    let confirmed = confirmed(snapshot, &username, entry);
+    given?;
+    confirmed?;
     if entry.next.is_some() {
         entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
         entry.since = None;
@@ -69,8 +81,13 @@ pub(super) fn advance(
     }
 }
 
-/// Ends an overlap that is over, and makes a password when one is due.
-fn rotate(facts: &Facts<'_>, schedule: &Schedule, entry: &mut Entry, due: &mut Option<Timestamp>) {
+/// Ends an overlap that is over, and enters a password when one is due. Answers whether a person waits for yet another.
+fn rotate(
+    facts: &Facts<'_>,
+    (schedule, given): (&Schedule, &Result<Option<String>, Refusal>),
+    entry: &mut Entry,
+    due: &mut Option<Timestamp>,
+) -> bool {
     let since = entry.since;
     let mut is_due = |time| {
         let Some(at) = since.map(|since| after(since, time)) else {
@@ -84,7 +101,10 @@ fn rotate(facts: &Facts<'_>, schedule: &Schedule, entry: &mut Entry, due: &mut O
     if entry.previous.is_some() && is_due(schedule.overlap) {
         entry.previous = None;
     }
-    let is_asked = schedule.is_asked(entry.request_id.as_ref());
+    let Ok(given) = given else { return false };
+    let newest = entry.next.as_ref().or(entry.current.as_ref());
+    let is_asked = schedule.is_asked(entry.request_id.as_ref())
+        || given.is_some() && given.as_ref() != newest.map(|it| &it.value);
     let wants_another = entry.current.is_none() || is_asked || schedule.every.is_some_and(is_due);
     if wants_another && entry.next.is_none() && entry.previous.is_none() {
         let slot = if entry.current.as_ref().is_some_and(|it| it.slot == 'a') {
@@ -94,10 +114,12 @@ fn rotate(facts: &Facts<'_>, schedule: &Schedule, entry: &mut Entry, due: &mut O
         };
         entry.next = Some(Password {
             slot,
-            value: (facts.password)(),
+            value: given.clone().unwrap_or_else(facts.password),
         });
         entry.request_id.clone_from(&schedule.request_id);
+        return false;
     }
+    is_asked
 }
 
 /// The Database, if it can have accounts now.
@@ -161,7 +183,16 @@ fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedul
             .check_grant(grant)
             .map_err(|why| refused(format!("grants[{index}].{why}")))?;
     }
-    Schedule::read(&account.spec.rotation).map_err(refused)
+    let rotation = &account.spec.rotation;
+    if account.spec.password_secret.is_some()
+        && (rotation.every.is_some() || rotation.request_id.is_some())
+    {
+        return Err(refused(
+            "rotation: with passwordSecret it takes only overlap. Change the Secret to rotate"
+                .to_owned(),
+        ));
+    }
+    Schedule::read(rotation).map_err(refused)
 }
 
 /// Whether the engine has the entry as it is: by the word of a member that takes writes, and of all others that run. One that is

@@ -3,6 +3,7 @@
 //! Invariants: bindings and conditions are made only from a ledger that is stored; a user is dropped only for an Account that
 //! is being deleted, and one whose Account has vanished is locked; an Account that is refused holds up no other.
 
+mod lent;
 mod life;
 
 use backlot_api::database::BindingReference;
@@ -11,17 +12,18 @@ use backlot_standard::accounts::Overlap;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::build::{self, Kind, Login, Object};
 use crate::ledger::{Entry, Ledger};
 use crate::plan::{Target, Write};
-use crate::reason::{Refusal, refuse, truncate};
+use crate::reason::{Refusal, ready, refuse};
 use crate::snapshot::{Snapshot, named};
 use crate::wanted::Wanted;
 use crate::{exposure, gates, names, objects};
+pub use lent::slim_lent;
 
 /// What decisions about the accounts of one Database may use.
 pub struct Facts<'a> {
@@ -35,6 +37,8 @@ pub struct Facts<'a> {
     pub accounts: &'a [Shared<Account>],
     /// Secrets with its label; those of Accounts as [`veil`] leaves them.
     pub secrets: &'a [Shared<Secret>],
+    /// Secrets of any namespace that are lent to these Accounts, as [`slim_lent`] leaves them.
+    pub lent: &'a [Shared<Secret>],
     /// Makes a password.
     pub password: &'a dyn Fn() -> String,
 }
@@ -44,6 +48,8 @@ pub struct Facts<'a> {
 pub struct Step {
     /// Writes of Secrets.
     pub writes: Vec<Write>,
+    /// Merge patches of Secrets in other namespaces.
+    pub copies: Vec<Object>,
     /// Accounts with the finalizers that they are to have.
     pub finalizers: Vec<Account>,
     /// Accounts with the status that they are to have.
@@ -58,8 +64,20 @@ pub fn step(facts: &Facts<'_>) -> Step {
         .snapshot
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
-    if objects::unreadable(secret).is_some() {
-        return Step::default();
+    if let Some(why) = objects::unreadable(secret) {
+        let told = |it: &Shared<Account>| {
+            with_status(
+                facts,
+                it,
+                it.status.clone().unwrap_or_default(),
+                Err(refuse(why.reason, &*why.message)),
+            )
+        };
+        let statuses = facts.accounts.iter().filter_map(told).collect();
+        return Step {
+            statuses,
+            ..Step::default()
+        };
     }
     let stored = Ledger::of(secret);
     let (mut step, mut ledger) = (Step::default(), stored.clone());
@@ -92,10 +110,18 @@ pub fn step(facts: &Facts<'_>) -> Step {
             .as_ref()
             .filter(|_| !is_deleted)
             .and_then(|it| binding(facts, account, it));
-        let write = binding.as_ref().and_then(|it| keep(facts, it));
+        let write = binding
+            .clone()
+            .and_then(|it| match named(facts.secrets, &it.name) {
+                Some(live) => keep(facts, live, it).map(Write::Apply),
+                None => Some(Write::Create(it)),
+            });
         let is_bound = binding.is_some() && write.is_none();
         step.writes.extend(write);
         let outcome = life::advance(facts, (account, is_bound), &mut ledger, &mut step.due);
+        // No overlap waits for copies: another namespace would decide how long an old password holds.
+        let copied = binding.and_then(|it| lent::copy(facts, account, &it, &mut step.copies));
+        let outcome = outcome.and_then(|it| copied.map_or(Ok(it), Err));
         // The news of the ledger's write brings the next look.
         if own(&ledger) == entry {
             step.statuses
@@ -156,19 +182,16 @@ fn binding(facts: &Facts<'_>, account: &Account, entry: &Entry) -> Option<Object
     Some(binding)
 }
 
-/// The write that a binding needs, if any.
-fn keep(facts: &Facts<'_>, binding: &Object) -> Option<Write> {
-    let Some(live) = named(facts.secrets, &binding.name) else {
-        return Some(Write::Create(binding.clone()));
-    };
+/// The patch that a binding needs, if any.
+fn keep(facts: &Facts<'_>, live: &Secret, binding: Object) -> Option<Object> {
     let live = serde_json::to_value(live).ok()?;
-    let binding = build::without_leftovers(binding.clone(), facts.wanted?, &live);
+    let binding = build::without_leftovers(binding, facts.wanted?, &live);
     let mut veiled = binding.body.clone();
     let entries = veiled["data"].as_object_mut()?.values_mut();
     entries
         .filter(|it| !it.is_null())
         .for_each(|it| *it = json!(digest(it)));
-    (!build::covers(&live, &veiled)).then(|| Write::Apply(binding.at(&live)))
+    (!build::covers(&live, &veiled)).then(|| binding.at(&live))
 }
 
 fn digest(value: &Value) -> ByteString {
@@ -200,31 +223,29 @@ fn told(
             format!("Secret {name} is being written. If this lasts, another Secret has its name"),
         )
     };
-    let (status, reason, message) =
-        match outcome.and_then(|it| is_bound.then_some(it).ok_or_else(unbound)) {
-            Ok(message) => ("True", "Ready", message),
-            Err(why) => ("False", why.reason, why.message),
-        };
-    let before = account
-        .status
-        .iter()
-        .flat_map(|it| &it.conditions)
-        .find(|it| it.status == status);
-    let new = AccountStatus {
-        observed_generation: account.metadata.generation,
+    let outcome = outcome.and_then(|it| is_bound.then_some(it).ok_or_else(unbound));
+    let status = AccountStatus {
         binding: entry
             .and_then(|it| it.current.as_ref())
             .map(|_| BindingReference { name }),
         password_since: entry.and_then(|it| it.since).map(Time),
-        conditions: vec![Condition {
-            type_: "Ready".to_owned(),
-            status: status.to_owned(),
-            reason: reason.to_owned(),
-            message: truncate(&message),
-            observed_generation: account.metadata.generation,
-            last_transition_time: before
-                .map_or(Time(facts.now), |it| it.last_transition_time.clone()),
-        }],
+        ..AccountStatus::default()
+    };
+    with_status(facts, account, status, outcome)
+}
+
+fn with_status(
+    facts: &Facts<'_>,
+    account: &Account,
+    rest: AccountStatus,
+    outcome: Result<String, Refusal>,
+) -> Option<Account> {
+    let before = account.status.as_ref().map_or(&[][..], |it| &it.conditions);
+    let generation = account.metadata.generation;
+    let new = AccountStatus {
+        observed_generation: generation,
+        conditions: vec![ready(outcome, before, generation, facts.now)],
+        ..rest
     };
     (account.status.as_ref() != Some(&new)).then(|| Account {
         status: Some(new),

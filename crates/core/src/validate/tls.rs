@@ -36,7 +36,10 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
             "mode: this image of {image} has no TLS. Leave the field out"
         )),
-        Some(TlsMode::Disabled) | None => None,
+        Some(TlsMode::Disabled) | None => tls
+            .issuer_ref
+            .as_ref()
+            .map(|_| format!("issuerRef: this image of {image} has no TLS. Leave the field out")),
     };
     let all = why.into_iter().chain(times(tls).err());
     all.map(|why| refuse("TlsRefused", format!("spec.tls.{why}")))
@@ -74,5 +77,6 @@ pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
         stage,
         duration,
         rotation,
+        issuer: draft.spec.tls.issuer_ref.clone(),
     })
 }

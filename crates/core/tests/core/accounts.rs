@@ -17,6 +17,7 @@ struct Scene {
     world: World,
     accounts: Vec<Shared<Account>>,
     bindings: Vec<Secret>,
+    lent: Vec<Value>,
     passwords: Cell<u32>,
     /// Whether writes of bindings fail.
     is_frozen: bool,
@@ -30,6 +31,7 @@ impl Scene {
             world,
             accounts: vec![],
             bindings: vec![],
+            lent: vec![],
             is_frozen: false,
             passwords: Cell::new(0),
         }
@@ -37,7 +39,7 @@ impl Scene {
 
     fn apply(&mut self, name: &str, spec: &Value) {
         let grants = json!([{"kind": "database", "name": "shop", "access": "Own"}]);
-        let new = json!({"metadata": {"name": name, "uid": name}, "spec": {"database": "orders", "grants": grants}});
+        let new = json!({"metadata": {"name": name, "uid": name, "namespace": "data"}, "spec": {"database": "orders", "grants": grants}});
         let mut object = self
             .accounts
             .iter()
@@ -74,12 +76,18 @@ impl Scene {
             accounts::veil(&mut it);
             it.into()
         });
+        let lent = self.lent.iter().map(|it| {
+            let mut secret = from(it.clone());
+            accounts::slim_lent(&mut secret);
+            secret.into()
+        });
         let step = accounts::step(&Facts {
             now: self.world.now,
             snapshot: Some(&snapshot),
             wanted: validate::routed(&snapshot).as_ref(),
             accounts: &self.accounts,
             secrets: &veiled.collect::<Vec<_>>(),
+            lent: &lent.collect::<Vec<_>>(),
             password: &|| {
                 format!(
                     "password-{}",
@@ -87,6 +95,12 @@ impl Scene {
                 )
             },
         });
+        if let Some(copy) = step.copies.first() {
+            let is_it =
+                |it: &&mut Value| it["metadata"]["namespace"] == copy.body["metadata"]["namespace"];
+            merge(self.lent.iter_mut().find(is_it).unwrap(), &copy.body);
+            return true;
+        }
         match (
             step.writes
                 .iter()
@@ -301,4 +315,101 @@ fn the_overlap_begins_when_the_binding_has_the_new_password() {
     scene.is_frozen = false;
     scene.settle();
     assert!(scene.works(&first) && scene.login("shop") != first);
+}
+
+fn password(label: &str, value: &str) -> Vec<Value> {
+    let metadata =
+        json!({"name": "mine", "namespace": "data", "labels": {"backlot.dev/account": label}});
+    vec![json!({"metadata": metadata, "data": {"password": k8s_openapi::ByteString(value.into())}})]
+}
+
+#[test]
+fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like_any() {
+    let mut scene = Scene::new();
+    let (first, second) = ("first-of-sixteen-letters", "second.of_sixteen_letters");
+    for (label, value, words) in [
+        (
+            "other",
+            first,
+            "there is no Secret mine with the label backlot.dev/account=shop",
+        ),
+        ("shop", "short", "16 to 128"),
+        ("shop", "sixteen letters'; drop", "16 to 128"),
+        ("shop", &"x".repeat(200), "16 to 128"),
+    ] {
+        scene.lent = password(label, value);
+        scene.apply("shop", &json!({"passwordSecret": "mine"}));
+        assert!(
+            scene.ready("shop").contains(words),
+            "{}",
+            scene.ready("shop")
+        );
+        assert!(scene.world.plan().view.unwrap().accounts.is_empty());
+    }
+    scene.lent = password("shop", &format!("{first}\n"));
+    scene.settle();
+    let old = scene.login("shop");
+    assert_eq!(old.1, first);
+    scene.lent = password("shop", second);
+    scene.settle();
+    assert!(scene.login("shop").1 == second && scene.works(&old));
+    // Without the Secret the password stays, and the overlap ends all the same.
+    scene.lent.clear();
+    scene.world.now += SignedDuration::from_hours(24);
+    scene.settle();
+    assert!(scene.ready("shop").starts_with("False PasswordRefused"));
+    assert!(scene.login("shop").1 == second && !scene.works(&old));
+    scene.apply("shop", &json!({"rotation": {"every": "30d"}}));
+    assert!(scene.ready("shop").contains("it takes only overlap"));
+}
+
+#[test]
+fn a_binding_goes_to_another_namespace_only_by_the_word_of_both() {
+    let mut scene = Scene::new();
+    let asks = |namespace, home| {
+        let labels = json!({"backlot.dev/account": "shop", "backlot.dev/account-namespace": home});
+        json!({"metadata": {"name": "shop-account", "namespace": namespace, "labels": labels}})
+    };
+    scene.lent = vec![
+        asks("web", "data"),
+        asks("thief", "data"),
+        asks("victim", "elsewhere"),
+    ];
+    scene.apply("shop", &json!({"bindingNamespaces": ["victim", "web"]}));
+    assert!(
+        scene
+            .ready("shop")
+            .contains("namespace victim has not asked for it")
+    );
+    let first = scene.login("shop");
+    scene.apply(
+        "shop",
+        &json!({"rotation": {"requestId": "1", "overlap": "0s"}}),
+    );
+    assert!(
+        !scene.works(&first),
+        "one that has not asked holds up an overlap"
+    );
+    assert_eq!(login(&from(scene.lent[0].clone())), scene.login("shop"));
+    assert!(scene.lent[1..].iter().all(|it| it["data"].is_null()));
+    scene.apply("shop", &json!({"bindingNamespaces": ["web"]}));
+    assert!(scene.ready("shop").starts_with("True"));
+}
+
+#[test]
+fn no_account_is_ready_while_the_ledger_cannot_be_read() {
+    let mut scene = Scene::new();
+    scene.apply("shop", &json!({}));
+    let data = scene
+        .world
+        .objects
+        .secret
+        .as_mut()
+        .unwrap()
+        .data
+        .as_mut()
+        .unwrap();
+    data.get_mut("secret.accounts.json").unwrap().0.pop();
+    assert!(scene.act() && !scene.act());
+    assert!(scene.ready("shop").starts_with("False SecretUnreadable"));
 }

@@ -8,6 +8,7 @@ mod adoption;
 mod conditions;
 mod copies;
 mod crashes;
+mod declared;
 mod electing;
 mod exposure;
 mod founding;

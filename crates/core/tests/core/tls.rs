@@ -132,7 +132,7 @@ fn a_certificate_is_renewed_after_two_thirds_also_while_a_member_is_away() {
         .unwrap()
         .not_after
         .unwrap();
-    assert_eq!(told.0, second.issued.not_after());
+    assert_eq!(told.0, second.not_after());
 }
 
 #[test]
@@ -239,4 +239,65 @@ fn the_overlap_begins_when_all_have_the_new_authority() {
     world.now += SignedDuration::from_hours(2);
     world.settle();
     assert_eq!(keyring(&world).authority, old);
+}
+
+/// Lets time pass until the next thing is due.
+fn next(world: &mut World) {
+    world.now = world.plan().due.unwrap();
+    world.settle_with_crashes(1);
+}
+
+#[test]
+fn an_issuer_decides_the_end_and_its_next_authority_is_trusted_before_it_signs() {
+    let mut world = ready(&json!({"issuerRef": {"name": "house"}}));
+    let first = keyring(&world);
+    assert!(world.bound("ca.crt").unwrap().starts_with("Issuer house"));
+    let due = world.plan().due.unwrap();
+    assert_eq!(due.duration_since(first.issued.since).as_hours(), 20 * 24);
+    for _ in 0..21 {
+        next(&mut world);
+        assert!(keyring(&world).not_after() > world.now);
+    }
+    let last = keyring(&world);
+    assert!(last.authority.root != first.authority.root && last.previous.is_none());
+}
+
+#[test]
+fn issuers_come_and_go_with_both_trusted_between_and_a_broken_one_changes_nothing() {
+    let mut world = ready(&json!({}));
+    let own = keyring(&world);
+    world.edit(json!({"tls": {"issuerRef": {"name": "broken"}}}));
+    (0..10).for_each(|_| drop(world.step()));
+    assert!(
+        world
+            .condition("Progressing")
+            .contains("Issuer broken is asked")
+    );
+    assert_eq!(keyring(&world), own);
+    for issuer in [
+        json!({"name": "house"}),
+        json!({"name": "other"}),
+        Value::Null,
+    ] {
+        let before = keyring(&world).server;
+        world.edit(json!({"tls": {"issuerRef": issuer}}));
+        world.settle_with_crashes(1);
+        assert_eq!(keyring(&world).server, before);
+        next(&mut world);
+        let ring = keyring(&world);
+        assert_eq!(json!(ring.authority.issuer)["name"], issuer["name"]);
+        assert_eq!(world.bound("ca.crt"), Some(ring.authority.root.certificate));
+    }
+}
+
+#[test]
+fn with_an_issuer_a_request_gives_members_new_keys_and_clients_nothing_new() {
+    let mut world = ready(&json!({"issuerRef": {"name": "house"}}));
+    let (before, bound) = (keyring(&world), world.bound("ca.crt"));
+    world.now += SignedDuration::from_secs(1);
+    world.edit(json!({"tls": {"rotation": {"requestId": "1", "overlap": "0s"}}}));
+    world.settle();
+    let after = keyring(&world);
+    assert!(after.server != before.server && after.authority.peer != before.authority.peer);
+    assert_eq!((world.bound("ca.crt"), after.previous), (bound, None));
 }

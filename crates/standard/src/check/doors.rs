@@ -34,8 +34,11 @@ impl Manifest {
             );
         }
         let reads_once = self.tls.iter().any(|it| !it.read_at_start.is_empty());
-        if reads_once && !self.is_written_for("0.8") {
-            errors.add("standard", "must be 0.8 or later for `tls.readAtStart`");
+        if (reads_once || !self.objects.is_empty()) && !self.is_written_for("0.8") {
+            errors.add(
+                "standard",
+                "must be 0.8 or later for `tls.readAtStart` and `objects`",
+            );
         }
         let discovery = self
             .discovery
@@ -50,6 +53,9 @@ impl Manifest {
         }
         for (index, grant) in self.accounts.iter().flat_map(|it| &it.grants).enumerate() {
             errors.name(&format!("accounts.grants[{index}].kind"), &grant.kind);
+        }
+        for kind in self.objects.keys() {
+            errors.name("objects", kind);
         }
         self.check_metrics(errors);
     }

@@ -174,6 +174,11 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
     let client = authority.client("kubelet-client", "kube-apiserver", ADMINISTRATORS)?;
     let root = authority.files();
     let (signing, checking) = authority.token_keys()?;
+    let policy = layout.logs().with_file_name("audit-policy.yaml");
+    std::fs::write(
+        &policy,
+        include_str!("../../../../deploy/audit-policy.yaml"),
+    )?;
     let file = |flag: &str, path: &Path| format!("--{flag}={}", path.display());
     let arguments = vec![
         "--etcd-servers=http://127.0.0.1:2379".to_owned(),
@@ -187,6 +192,10 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
         "--enable-aggregator-routing=true".to_owned(),
         "--kubelet-preferred-address-types=InternalIP".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
+        "--audit-log-maxsize=20".to_owned(),
+        "--audit-log-maxbackup=1".to_owned(),
+        file("audit-policy-file", &policy),
+        file("audit-log-path", &layout.logs().join("audit.log")),
         file("client-ca-file", &root.certificate),
         file("tls-cert-file", &server.certificate),
         file("tls-private-key-file", &server.key),

@@ -37,6 +37,7 @@ ListGroups 16 3; ; throttle:i code:h groups[name:s protocol:s];
 ApiVersions 18 4; name:s version:s; ;
 CreateTopics 19 5; topics[name:s partitions:i copies:h assignments[index:i replicas:I]
   configs[name:s value:s]] timeout:i check:?; throttle:i topics[name:s error:h message:s];
+DeleteTopics 20 6; topics[name:s id:u] timeout:i; throttle:i topics[name:s id:u error:h message:s];
 DescribeAcls 29 3; kind:b name:s pattern:b principal:s host:s operation:b permission:b;
   throttle:i error:h message:s
   resources[kind:b name:s pattern:b acls[principal:s host:s operation:b permission:b]];
@@ -48,6 +49,8 @@ DeleteAcls 31 3; acls[kind:b name:s pattern:b principal:s host:s operation:b per
 DescribeConfigs 32 4; resources[kind:b name:s keys:S] synonyms:? docs:?;
   throttle:i results[error:h message:s kind:b name:s configs[name:s value:s readonly:? source:b
   sensitive:? synonyms[name:s value:s source:b] type:b doc:s]];
+CreatePartitions 37 3; topics[name:s count:i assignments[replicas:I]] timeout:i check:?;
+  throttle:i results[name:s error:h message:s];
 IncrementalAlterConfigs 44 1; resources[kind:b name:s configs[name:s operation:b value:s]] check:?;
   throttle:i results[error:h message:s kind:b name:s];
 AlterPartitionReassignments 45 0; timeout:i topics[name:s partitions[index:i replicas:I]];

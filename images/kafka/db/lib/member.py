@@ -360,6 +360,12 @@ def account():
     done(changed, {"refused": refused})
 
 
+def object():
+    from objects import keep
+
+    done(*keep(Client(seconds=5)))
+
+
 def upgrade_step():
     """Raises (1) the features to those of a cluster that this version founds."""
     from re import search

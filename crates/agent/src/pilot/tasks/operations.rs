@@ -60,7 +60,7 @@ pub async fn accept(
         fail(&mut report, exit, code, message);
         return Ok(report);
     }
-    if let Some(verb) = read_only(pilot, request.act) {
+    if let Some(verb) = at_once(pilot, request.act) {
         return Ok(answer(pilot, &request, verb, report).await);
     }
     let act = request.act;
@@ -121,13 +121,13 @@ fn impossible(pilot: &Pilot, request: &OperationRequest) -> Option<(Exit, &'stat
     }
 }
 
-/// The verb of an act that only reads: asked for its answer now, so nothing of it is journaled or
-/// told to others.
-fn read_only(pilot: &Pilot, act: Act) -> Option<Verb> {
+/// The verb of an act that is asked for its answer now, so nothing of it is journaled or told to others: one that only reads,
+/// or is about an object, which must never be dropped by a request of long ago.
+fn at_once(pilot: &Pilot, act: Act) -> Option<Verb> {
     let (Act::Verb(verb), Ok(image)) = (act, &pilot.image) else {
         return None;
     };
-    (image.manifest.rule(verb).lane == Lane::Observe).then_some(verb)
+    (verb == Verb::Object || image.manifest.rule(verb).lane == Lane::Observe).then_some(verb)
 }
 
 async fn answer(

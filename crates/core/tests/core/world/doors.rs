@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use backlot_core::keyring::{Issuer, Keyring, Order, Pair, Terms};
+use backlot_core::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
 use backlot_core::snapshot::UsableImage;
 use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::sealed::Files;
@@ -23,7 +23,7 @@ fn pair(certificate: String) -> Pair {
     }
 }
 
-impl Issuer for Names {
+impl Keymaker for Names {
     type Error = Infallible;
 
     fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), Infallible> {
@@ -42,9 +42,21 @@ impl Issuer for Names {
     }
 }
 
-/// The patch that carries an order out.
+/// The patch that carries an order out. Issuers sign for 30 days, by another authority in each year; `broken` never does.
 pub fn keyring(order: &Order) -> Value {
-    let text = serde_json::to_vec(&order.carry_out(&Names).unwrap()).unwrap();
+    if order.signer().is_some_and(|it| it.name == "broken") {
+        return json!({});
+    }
+    let signed = order.signer().map(|issuer| {
+        let since = order.terms.since;
+        let root = pair(format!("{issuer} {};", since.strftime("%Y")));
+        Signed {
+            server: Names.certificate(&root, &order.terms).unwrap(),
+            ends: since + jiff::SignedDuration::from_hours(24 * 30),
+            root,
+        }
+    });
+    let text = serde_json::to_vec(&order.carry_out(&Names, signed.as_ref()).unwrap()).unwrap();
     json!({"data": {Keyring::ENTRY: ByteString(text)}})
 }
 

@@ -1,0 +1,331 @@
+//! Objects that people declare within a Database: what the engine is asked, and what its answer means (docs/objects.md, ADR 23).
+//!
+//! Invariants: a spec is applied until it is confirmed once, and only compared afterwards; only the very object that it was
+//! applied to is dropped, and only with `deletionPolicy: Delete`.
+
+use std::collections::BTreeMap;
+
+use backlot_api::database::DeletionPolicy;
+use backlot_api::database_object::{Applied, DatabaseObjectStatus};
+use backlot_api::{DatabaseObject, labels};
+use backlot_standard::config;
+use backlot_standard::manifest::Manifest;
+use backlot_standard::objects::{ObjectAct, ObjectOutput};
+use backlot_standard::request::Reason;
+use backlot_standard::verb::Verb;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use serde_json::{Map, Value, json};
+
+use crate::acts::Request;
+use crate::reason::{Refusal, ready, refuse};
+use crate::snapshot::Snapshot;
+use crate::wanted::Wanted;
+use crate::{cluster, gates, origin};
+
+/// What a decision about one object may use.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The time.
+    pub now: Timestamp,
+    /// The object.
+    pub object: &'a DatabaseObject,
+    /// Its Database, if there is one.
+    pub snapshot: Option<&'a Snapshot>,
+    /// What members of that follow, if anything.
+    pub wanted: Option<&'a Wanted>,
+    /// All of its namespace.
+    pub others: &'a [&'a DatabaseObject],
+}
+
+/// What is to be done.
+#[derive(Debug)]
+pub enum Step {
+    /// It gets these finalizers.
+    Finalize(Vec<String>),
+    /// It gets this status.
+    Tell(DatabaseObjectStatus),
+    /// A member is asked; [`Facts::answered`] says what follows.
+    Ask(Question),
+    /// Nothing, any more.
+    Nothing,
+}
+
+/// What a member is asked.
+#[derive(Debug)]
+pub struct Question {
+    /// For what.
+    pub act: ObjectAct,
+    /// The whole request.
+    pub request: Request,
+    values: BTreeMap<String, String>,
+    cluster_uid: String,
+}
+
+impl Facts<'_> {
+    /// Decides.
+    pub fn step(&self) -> Step {
+        let object = self.object;
+        let is_deleted = object.metadata.deletion_timestamp.is_some();
+        let is_held = object
+            .finalizers()
+            .iter()
+            .any(|it| it == labels::DROP_OBJECT);
+        let holds = object.spec.deletion_policy == DeletionPolicy::Delete
+            && (!is_deleted || is_held && self.has_to_drop());
+        if is_held != holds {
+            return self.finalize(holds);
+        }
+        if is_deleted && !is_held {
+            return Step::Nothing;
+        }
+        match self.question() {
+            Ok(question) => Step::Ask(question),
+            Err(why) => self.tell(None, Err(why)),
+        }
+    }
+
+    /// What follows from a member's answer.
+    pub fn answered(&self, question: &Question, answer: Result<Option<Value>, String>) -> Step {
+        let output = answer.and_then(|it| {
+            serde_json::from_value(it.unwrap_or_default())
+                .map_err(|error| format!("the image's answer cannot be read: {error}"))
+        });
+        let output: ObjectOutput = match output {
+            Ok(output) => output,
+            Err(why) if question.act == ObjectAct::Drop => {
+                return self.tell(None, Err(refuse("DropRefused", why)));
+            }
+            Err(why) => return self.tell(None, Err(refuse("EngineRefuses", why))),
+        };
+        let what = format!("{} {}", self.object.spec.kind, self.object.engine_name());
+        let is_same = output.exists && self.applied().is_some_and(|it| it.id == output.id);
+        let drift = drift(&question.values, &output);
+        let (applied, outcome) = match (question.act, drift) {
+            (ObjectAct::Drop, _) if is_same => (
+                None,
+                Err(refuse("DropRefused", format!("{what} is still there"))),
+            ),
+            (ObjectAct::Drop, _) => return self.finalize(false),
+            (ObjectAct::Apply, Some(why)) => {
+                (None, Err(refuse("EngineRefuses", format!("{what} {why}"))))
+            }
+            (ObjectAct::Apply, None) => {
+                let (cluster_uid, digest) = (question.cluster_uid.clone(), self.digest());
+                (
+                    Some(Applied {
+                        cluster_uid,
+                        id: output.id,
+                        digest,
+                    }),
+                    Ok(()),
+                )
+            }
+            (ObjectAct::Read, None) if is_same => (None, Ok(())),
+            (ObjectAct::Read, why) => {
+                let why = why.unwrap_or("was made anew by somebody".to_owned());
+                let message = format!(
+                    "{what} {why}. To apply the spec again, give spec.requestId a new value"
+                );
+                (None, Err(refuse("Drifted", message)))
+            }
+        };
+        self.tell(applied, outcome.map(|()| format!("{what} is as declared")))
+    }
+
+    fn host(&self) -> Option<&Snapshot> {
+        self.snapshot
+            .filter(|it| it.database.metadata.deletion_timestamp.is_none())
+    }
+
+    /// What was applied in the cluster that the Database is now: a restore in place brings another.
+    fn applied(&self) -> Option<&Applied> {
+        let cluster = origin::cluster_uid(&self.host()?.database)?;
+        let applied = self.object.status.as_ref()?.applied.as_ref();
+        applied.filter(|it| it.cluster_uid == *cluster)
+    }
+
+    fn digest(&self) -> String {
+        gates::hash(&json!([
+            self.object.spec.config,
+            self.object.spec.request_id
+        ]))
+    }
+
+    /// Other resources that declare the same.
+    fn rivals(&self) -> impl Iterator<Item = &&DatabaseObject> {
+        let named = |it: &DatabaseObject| {
+            (
+                it.spec.database.clone(),
+                it.spec.kind.clone(),
+                it.engine_name(),
+            )
+        };
+        self.others.iter().filter(move |it| {
+            it.name_any() != self.object.name_any() && named(it) == named(self.object)
+        })
+    }
+
+    /// Who renames a resource makes one and deletes the other, and wants the data.
+    fn has_to_drop(&self) -> bool {
+        self.applied().is_some()
+            && self
+                .rivals()
+                .all(|it| it.metadata.deletion_timestamp.is_some())
+    }
+
+    fn question(&self) -> Result<Question, Refusal> {
+        let (object, name) = (self.object, &self.object.spec.database);
+        let snapshot = self.host().ok_or_else(|| {
+            refuse(
+                "NoSuchDatabase",
+                format!("spec.database: there is no Database {name} in this namespace"),
+            )
+        })?;
+        let waits = |why| refuse("ObjectPending", format!("Database {name} {why}"));
+        let wanted = self
+            .wanted
+            .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
+        let wanted = wanted.ok_or_else(|| waits("does not serve yet"))?;
+        let (act, values) = if object.metadata.deletion_timestamp.is_some() {
+            (ObjectAct::Drop, BTreeMap::new())
+        } else if self.applied().is_some_and(|it| it.digest == self.digest()) {
+            (ObjectAct::Read, self.values(&wanted.manifest)?)
+        } else {
+            (ObjectAct::Apply, self.values(&wanted.manifest)?)
+        };
+        if snapshot.database.spec.paused && act != ObjectAct::Read {
+            return Err(waits("is paused"));
+        }
+        let config: Vec<_> = values
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        let params = [
+            ("act", json!(act)),
+            ("kind", json!(object.spec.kind)),
+            ("name", json!(object.engine_name())),
+            ("config", json!(config)),
+            ("id", json!(self.applied().map(|it| &it.id))),
+            // Answers are kept for a moment, by their question.
+            ("digest", json!(self.digest())),
+        ];
+        let request = Request {
+            id: None,
+            member: writer(snapshot, wanted)
+                .ok_or_else(|| waits("has no member that takes writes"))?,
+            verb: Verb::Object,
+            subject: None,
+            reason: Reason::Poll,
+            params: params
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value))
+                .collect::<Map<_, _>>(),
+        };
+        Ok(Question {
+            act,
+            request,
+            values,
+            cluster_uid: wanted.cluster_uid.clone(),
+        })
+    }
+
+    /// The settings in the engine's units, if the spec can be applied.
+    fn values(&self, manifest: &Manifest) -> Result<BTreeMap<String, String>, Refusal> {
+        let (spec, name) = (&self.object.spec, self.object.engine_name());
+        let refused = |why: String| refuse("ObjectRefused", format!("spec.{why}"));
+        let Some(kind) = manifest.objects.get(&spec.kind) else {
+            let kinds = manifest
+                .objects
+                .keys()
+                .cloned()
+                .collect::<Vec<_>>()
+                .join(" and ");
+            let kinds = if kinds.is_empty() { "none" } else { &kinds };
+            return Err(refused(format!(
+                "kind: there is no `{}`; this image of {} has {kinds}",
+                spec.kind, manifest.engine
+            )));
+        };
+        let is_part = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
+        if !name.starts_with(|it: char| it.is_ascii_alphanumeric()) || !name.chars().all(is_part) {
+            return Err(refused(format!(
+                "name: `{name}` may have letters and digits, after the first also _ . -"
+            )));
+        }
+        let age = |it: &DatabaseObject| (it.creation_timestamp(), it.name_any());
+        if let Some(first) = self.rivals().find(|it| age(it) < age(self.object)) {
+            return Err(refused(format!(
+                "name: DatabaseObject {} declares the same. Delete one",
+                first.name_any()
+            )));
+        }
+        let given: BTreeMap<_, _> = spec
+            .config
+            .iter()
+            .map(|(key, value)| (key.clone(), value.to_string()))
+            .collect();
+        if let Some((key, error)) = config::check_all(&kind.config, &given).first() {
+            return Err(refused(format!("config.{key}: {error}")));
+        }
+        let typed = |(key, value): (String, String)| match kind
+            .config
+            .get(&key)
+            .and_then(|it| it.typed(Some(&value)).value)
+        {
+            Some(Value::String(text)) if !text.contains(char::is_whitespace) => Ok((key, text)),
+            Some(Value::String(_)) | None => {
+                Err(refused(format!("config.{key}: write it without spaces")))
+            }
+            Some(other) => Ok((key, other.to_string())),
+        };
+        given.into_iter().map(typed).collect()
+    }
+
+    fn finalize(&self, holds: bool) -> Step {
+        let mut all = self.object.finalizers().to_vec();
+        all.retain(|it| it != labels::DROP_OBJECT);
+        all.extend(holds.then(|| labels::DROP_OBJECT.to_owned()));
+        Step::Finalize(all)
+    }
+
+    fn tell(&self, applied: Option<Applied>, outcome: Result<String, Refusal>) -> Step {
+        let (before, generation) = (
+            self.object.status.clone().unwrap_or_default(),
+            self.object.metadata.generation,
+        );
+        Step::Tell(DatabaseObjectStatus {
+            observed_generation: generation,
+            conditions: vec![ready(outcome, &before.conditions, generation, self.now)],
+            applied: applied.or(before.applied),
+        })
+    }
+}
+
+/// A member that takes writes.
+fn writer(snapshot: &Snapshot, wanted: &Wanted) -> Option<String> {
+    let groups = snapshot.database.status.iter().flat_map(|it| &it.groups);
+    let bound = groups.filter(|it| it.founded && it.component == wanted.manifest.bound_component());
+    let mut members = bound.flat_map(|it| &it.members);
+    let found = members.find(|member| {
+        cluster::member_status(snapshot, member).is_some_and(|it| {
+            it.role.as_ref().is_some_and(|it| it.writable)
+                && it.health.as_ref().is_some_and(|it| it.ready)
+        })
+    });
+    Some(found?.name.clone())
+}
+
+/// How an object is not as wanted.
+fn drift(wanted: &BTreeMap<String, String>, output: &ObjectOutput) -> Option<String> {
+    let differ = wanted.iter().filter_map(|(key, value)| {
+        let has = output.values.get(key).map_or("unknown", String::as_str);
+        (has != value).then(|| format!("{key} {has}, not {value}"))
+    });
+    let differ = differ.collect::<Vec<_>>().join("; ");
+    if output.exists {
+        (!differ.is_empty()).then(|| format!("has {differ}"))
+    } else {
+        Some("is not there".to_owned())
+    }
+}

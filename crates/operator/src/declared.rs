@@ -1,0 +1,121 @@
+//! Looks after each [`DatabaseObject`]; what is to be done is decided in `backlot_core::declared`.
+//!
+//! Invariant: nothing is dropped before the API server has confirmed that the resource is still as it was read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlot_api::DatabaseObject;
+use backlot_api::database_object::DatabaseObjectStatus;
+use backlot_core::declared::{Facts, Step};
+use backlot_core::validate;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller;
+use backlot_standard::objects::ObjectAct;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use serde_json::json;
+
+use crate::agents::Agents;
+use crate::context::Operator;
+use crate::questions;
+
+/// Pause while an answer is on its way, or the Database is not known yet.
+const SOON: Duration = Duration::from_secs(1);
+/// Pause while something stands in the way.
+const AGAIN: Duration = Duration::from_secs(15);
+/// Pause between two looks for drift.
+const DRIFT: Duration = Duration::from_mins(2);
+
+/// The controller of objects that people declare.
+pub struct Declared<A>(pub Arc<Operator<A>>);
+
+/// Guarded by the resource's version, also where nothing changes.
+async fn tell(
+    api: &Api<DatabaseObject>,
+    object: &DatabaseObject,
+    status: Option<DatabaseObjectStatus>,
+) -> kube::Result<()> {
+    let object = DatabaseObject {
+        status,
+        ..object.clone()
+    };
+    api.replace_status(&object.name_any(), &PostParams::default(), &object)
+        .await
+        .map(drop)
+}
+
+impl<A: Agents> Controller for Declared<A> {
+    const NAME: &'static str = "databaseobject";
+    const LEADER_ONLY: bool = true;
+    type Error = Box<kube::Error>;
+
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
+        let (operator, caches) = (&self.0, &self.0.caches);
+        let Some(object) = caches.declared.get(key) else {
+            return Ok(None);
+        };
+        let of = Key {
+            namespace: key.namespace.clone(),
+            name: object.spec.database.clone(),
+        };
+        if !caches.know(&key.namespace) {
+            return Ok(Some(SOON));
+        }
+        let snapshot = operator.snapshot(&of, epoch);
+        if snapshot.is_some() && !operator.agents.is_acquainted(&of) {
+            return Ok(Some(SOON));
+        }
+        let (wanted, all) = (
+            snapshot.as_ref().and_then(validate::routed),
+            caches.declared.all(),
+        );
+        let others = all.iter().map(|it| &**it);
+        let others: Vec<_> = others
+            .filter(|it| it.metadata.namespace == object.metadata.namespace)
+            .collect();
+        let facts = Facts {
+            now: Timestamp::now(),
+            object: &object,
+            snapshot: snapshot.as_ref(),
+            wanted: wanted.as_ref(),
+            others: &others,
+        };
+        let api = Api::namespaced(operator.client.clone(), &key.namespace);
+        let mut step = facts.step();
+        if let (Step::Ask(question), Some(snapshot)) = (&step, &snapshot) {
+            if question.act == ObjectAct::Drop {
+                tell(&api, &object, object.status.clone()).await?;
+                tracing::info!(database = %of, kind = object.spec.kind, name = object.engine_name(), "drop");
+            }
+            if let Some(answer) =
+                questions::request(operator, &of, snapshot, &question.request).await
+            {
+                step = facts.answered(question, answer);
+            }
+        }
+        Ok(match step {
+            Step::Nothing => None,
+            Step::Ask(_) => Some(SOON),
+            Step::Finalize(finalizers) => {
+                let metadata =
+                    json!({"resourceVersion": object.resource_version(), "finalizers": finalizers});
+                let patch = Patch::Merge(json!({"metadata": metadata}));
+                api.patch(&key.name, &PatchParams::default(), &patch)
+                    .await?;
+                Some(AGAIN)
+            }
+            Step::Tell(status) => {
+                let rests = status
+                    .conditions
+                    .iter()
+                    .any(|it| it.status == "True" || it.reason == "Drifted");
+                if object.status.as_ref() != Some(&status) {
+                    tell(&api, &object, Some(status)).await?;
+                }
+                Some(if rests { DRIFT } else { AGAIN })
+            }
+        })
+    }
+}

@@ -1,0 +1,17 @@
+# For the API server's --audit-policy-file, or as rules in the one that you have (docs/monitoring.md).
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages: [RequestReceived]
+rules:
+  # Who changed what. None of these holds a secret.
+  - level: Request
+    verbs: [create, update, patch, delete, deletecollection]
+    resources:
+      - group: backlot.dev
+        resources: [accounts, backups, backupstores, databaseclasses, databaseobjects, databases, databases/scale, operations]
+  # Who read a Secret or entered a pod, and never the content. Nodes read Secrets for their pods.
+  - level: None
+    userGroups: [system:nodes]
+  - level: Metadata
+    verbs: [get, list, watch, create]
+    resources: [{group: "", resources: [secrets, pods/exec, pods/attach, pods/portforward]}]

@@ -1,0 +1,61 @@
+"""Topics that people declare."""
+
+from time import monotonic, sleep
+
+from kafka import Refused
+from sdk import env
+
+TOPIC, SET, UNKNOWN, WAIT = 2, 0, 3, 4000
+
+
+def read(client, name, keys):
+    if not (topic := client.topics().get(name)):
+        return {"exists": False}
+    asked = [{"kind": TOPIC, "name": name, "keys": None}]
+    try:
+        told = client.call("DescribeConfigs", resources=asked, synonyms=False, docs=False)
+    except Refused as error:
+        if error.code != UNKNOWN:
+            raise
+        return {"exists": False}
+    values = {it["name"]: it["value"] for it in told["results"][0]["configs"] if it["name"] in keys}
+    values["partitions"] = str(len(topic["partitions"]))
+    return {"exists": True, "id": topic["id"], "values": values}
+
+
+def apply(client, name, wanted, found):
+    count = int(wanted.get("partitions", -1))
+    configs = [{"name": key, "value": it} for key, it in wanted.items() if key != "partitions"]
+    if not found["exists"]:
+        topic = dict(name=name, partitions=count, copies=-1, assignments=[], configs=configs)
+        client.call("CreateTopics", topics=[topic], timeout=WAIT, check=False)
+        return
+    # First, since it is what may be refused.
+    if count > 0 and str(count) != found["values"]["partitions"]:
+        topic = {"name": name, "count": count, "assignments": None}
+        client.call("CreatePartitions", topics=[topic], timeout=WAIT, check=False)
+    resource = {"kind": TOPIC, "name": name, "configs": [it | {"operation": SET} for it in configs]}
+    client.call("IncrementalAlterConfigs", resources=[resource], check=False)
+
+
+def keep(client):
+    """Whether something was changed, and how the topic is."""
+    act, name, known = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], env.get("DB_PARAM_ID")
+    wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
+
+    def is_done(found):
+        if act == "apply":
+            return found["exists"] and wanted.items() <= found["values"].items()
+        return act == "read" or not found["exists"] or found["id"] != known
+
+    if is_done(found := read(client, name, wanted)):
+        return False, found
+    if act == "apply":
+        apply(client, name, wanted, found)
+    else:
+        client.call("DeleteTopics", topics=[{"name": None, "id": known}], timeout=WAIT)
+    # This broker hears of it a moment later.
+    deadline = monotonic() + 2
+    while not is_done(found := read(client, name, wanted)) and monotonic() < deadline:
+        sleep(0.1)
+    return True, found
