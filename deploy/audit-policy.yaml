@@ -9,9 +9,10 @@ rules:
     resources:
       - group: backlot.dev
         resources: [accounts, backups, backupstores, databaseclasses, databaseobjects, databases, databases/scale, operations]
-  # Who read a Secret or entered a pod, and never the content. Nodes read Secrets for their pods.
+  # Who read or changed a Secret or entered a pod, and never the content. Nodes read Secrets for their pods.
   - level: None
     userGroups: [system:nodes]
+    verbs: [get, list, watch]
+    resources: [{group: "", resources: [secrets]}]
   - level: Metadata
-    verbs: [get, list, watch, create]
-    resources: [{group: "", resources: [secrets, pods/exec, pods/attach, pods/portforward]}]
+    resources: [{group: "", resources: [secrets, pods/attach, pods/ephemeralcontainers, pods/exec, pods/portforward]}]

@@ -101,6 +101,12 @@ impl Facts<'_> {
         let what = format!("{} {}", self.object.spec.kind, self.object.engine_name());
         let is_same = output.exists && self.applied().is_some_and(|it| it.id == output.id);
         let drift = drift(&question.values, &output);
+        let drifted = |why: String| {
+            refuse(
+                "Drifted",
+                format!("{what} {why}. To apply the spec, give spec.requestId a new value"),
+            )
+        };
         let (applied, outcome) = match (question.act, drift) {
             (ObjectAct::Drop, _) if is_same => (
                 None,
@@ -110,7 +116,10 @@ impl Facts<'_> {
             (ObjectAct::Apply, Some(why)) => {
                 (None, Err(refuse("EngineRefuses", format!("{what} {why}"))))
             }
-            (ObjectAct::Apply, None) => {
+            (ObjectAct::Create, Some(why)) if !output.exists => {
+                (None, Err(refuse("EngineRefuses", format!("{what} {why}"))))
+            }
+            (ObjectAct::Create | ObjectAct::Apply, why) => {
                 let (cluster_uid, digest) = (question.cluster_uid.clone(), self.digest());
                 (
                     Some(Applied {
@@ -118,17 +127,16 @@ impl Facts<'_> {
                         id: output.id,
                         digest,
                     }),
-                    Ok(()),
+                    why.map(drifted).map_or(Ok(()), Err),
                 )
             }
             (ObjectAct::Read, None) if is_same => (None, Ok(())),
-            (ObjectAct::Read, why) => {
-                let why = why.unwrap_or("was made anew by somebody".to_owned());
-                let message = format!(
-                    "{what} {why}. To apply the spec again, give spec.requestId a new value"
-                );
-                (None, Err(refuse("Drifted", message)))
-            }
+            (ObjectAct::Read, why) => (
+                None,
+                Err(drifted(
+                    why.unwrap_or("was made anew by somebody".to_owned()),
+                )),
+            ),
         };
         self.tell(applied, outcome.map(|()| format!("{what} is as declared")))
     }
@@ -154,15 +162,11 @@ impl Facts<'_> {
 
     /// Other resources that declare the same.
     fn rivals(&self) -> impl Iterator<Item = &&DatabaseObject> {
-        let named = |it: &DatabaseObject| {
-            (
-                it.spec.database.clone(),
-                it.spec.kind.clone(),
-                it.engine_name(),
-            )
-        };
+        let own = self.object;
         self.others.iter().filter(move |it| {
-            it.name_any() != self.object.name_any() && named(it) == named(self.object)
+            (&it.spec.database, &it.spec.kind) == (&own.spec.database, &own.spec.kind)
+                && it.metadata.name != own.metadata.name
+                && it.engine_name() == own.engine_name()
         })
     }
 
@@ -187,12 +191,13 @@ impl Facts<'_> {
             .wanted
             .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
         let wanted = wanted.ok_or_else(|| waits("does not serve yet"))?;
-        let (act, values) = if object.metadata.deletion_timestamp.is_some() {
-            (ObjectAct::Drop, BTreeMap::new())
-        } else if self.applied().is_some_and(|it| it.digest == self.digest()) {
-            (ObjectAct::Read, self.values(&wanted.manifest)?)
-        } else {
-            (ObjectAct::Apply, self.values(&wanted.manifest)?)
+        let values = || self.values(&wanted.manifest);
+        let (act, values) = match self.applied() {
+            _ if object.metadata.deletion_timestamp.is_some() => (ObjectAct::Drop, BTreeMap::new()),
+            // One that is there, as after a restore, may keep more than the spec would.
+            None => (ObjectAct::Create, values()?),
+            Some(applied) if applied.digest == self.digest() => (ObjectAct::Read, values()?),
+            Some(_) => (ObjectAct::Apply, values()?),
         };
         if snapshot.database.spec.paused && act != ObjectAct::Read {
             return Err(waits("is paused"));
@@ -319,7 +324,7 @@ fn writer(snapshot: &Snapshot, wanted: &Wanted) -> Option<String> {
 /// How an object is not as wanted.
 fn drift(wanted: &BTreeMap<String, String>, output: &ObjectOutput) -> Option<String> {
     let differ = wanted.iter().filter_map(|(key, value)| {
-        let has = output.values.get(key).map_or("unknown", String::as_str);
+        let has = output.values.get(key).map_or("unset", String::as_str);
         (has != value).then(|| format!("{key} {has}, not {value}"))
     });
     let differ = differ.collect::<Vec<_>>().join("; ");

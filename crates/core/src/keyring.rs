@@ -37,6 +37,9 @@ pub struct Keyring {
     /// When that ends, if an issuer has decided it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Timestamp>,
+    /// Whether the issuer signs by another authority by now, and so renews nothing that clients trust.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_spent: bool,
     /// What members were told last, for a Database that has lost its status or takes the volumes back.
     pub stage: Stage,
 }
@@ -175,6 +178,7 @@ impl Order {
                 },
                 issued: self.terms.clone(),
                 ends: signed.map(|it| it.ends),
+                is_spent: false,
                 stage: self.stage,
                 trusted_since: next
                     .as_ref()
@@ -195,7 +199,9 @@ impl Order {
             (Step::Issue, next) if signs(&ring.authority) => {
                 return by(ring.authority, next, ring.previous);
             }
+            (Step::Issue, Some(_)) => ring.is_spent = true,
             (Step::Announce | Step::Issue | Step::Switch, _) => {
+                ring.is_spent |= self.step == Step::Issue;
                 (ring.next, ring.trusted_since) = (Some(new()?), None);
             }
             (Step::Retire, _) => ring.previous = None,

@@ -79,6 +79,7 @@ pub(crate) fn refuse(reason: &'static str, message: impl Into<String>) -> Refusa
 /// however well its members are.
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
+        "CertificateRequested",
         "DurabilityPending",
         "MoveRefused",
         "NameTaken",

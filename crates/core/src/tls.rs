@@ -166,23 +166,16 @@ fn next_step(
         return (now, Step::Note);
     }
     let fits = issued.names == terms.names && issued.duration == terms.duration;
-    let life = keyring
-        .not_after()
-        .duration_since(issued.since)
-        .max(SHORTEST);
-    // An issuer that is given up, or signs by another authority now, has no more for what clients trust.
-    let is_spent = authority.issuer.is_some()
-        && (authority.issuer != tls.issuer || keyring.newest().root != authority.root);
-    let (renewal, latest) = match (is_spent, fits) {
-        (true, _) => (Timestamp::MAX, keyring.not_after()),
-        (false, true) => (after(issued.since, life / 3 * 2), Timestamp::MAX),
-        (false, false) => (now, Timestamp::MAX),
+    let renewal = match (keyring.is_spent, fits) {
+        (true, _) => Timestamp::MAX,
+        (false, true) => after(issued.since, life(keyring) / 3 * 2),
+        (false, false) => now,
     };
     let rotation = match (&keyring.next, &keyring.previous) {
         (_, Some(_)) => is_taken.then_some((now, Step::Retire)),
         _ if keyring.newest().issuer != tls.issuer => Some((now, Step::Announce)),
         (Some(_), None) => is_taken.then(|| match keyring.trusted_since {
-            Some(since) => (after(since, tls.rotation.overlap).min(latest), Step::Switch),
+            Some(since) => (switch_at(keyring, tls, since), Step::Switch),
             None => (now, Step::Trust),
         }),
         (None, None) if tls.rotation.is_asked(authority.request_id.as_ref()) => {
@@ -193,9 +186,35 @@ fn next_step(
             Step::Announce,
         )),
     };
+    // Either may need an issuer that fails, and must not keep the other from being done: when both are due they take turns.
+    let is_its_turn = |step| match step {
+        Step::Announce | Step::Switch => tls.issuer.is_none() || now.as_second() / 60 % 2 == 0,
+        Step::Issue | Step::Trust | Step::Retire | Step::Note => true,
+    };
     rotation
-        .filter(|(at, _)| *at < renewal)
+        .filter(|(at, step)| {
+            if renewal <= now {
+                *at <= now && is_its_turn(*step)
+            } else {
+                *at < renewal
+            }
+        })
         .unwrap_or((renewal, Step::Issue))
+}
+
+fn life(keyring: &Keyring) -> SignedDuration {
+    keyring
+        .not_after()
+        .duration_since(keyring.issued.since)
+        .max(SHORTEST)
+}
+
+/// When the next authority signs: after the overlap, but in time if an issuer does not renew.
+fn switch_at(keyring: &Keyring, tls: &WantedTls, trusted_since: Timestamp) -> Timestamp {
+    let latest = keyring
+        .ends
+        .map(|_| after(keyring.issued.since, life(keyring) / 6 * 5));
+    after(trusted_since, tls.rotation.overlap).min(latest.unwrap_or(Timestamp::MAX))
 }
 
 /// Those of a certificate that is made now.
@@ -286,13 +305,8 @@ pub(crate) fn verdict(
     };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
     let rotation = match keyring.map(|it| {
-        let latest = it
-            .authority
-            .issuer
-            .as_ref()
-            .map_or(Timestamp::MAX, |_| it.not_after());
-        let switch = |since| after(since, tls.rotation.overlap).min(latest);
-        (it.next.map(|_| it.trusted_since.map(switch)), it.previous)
+        let switch = it.trusted_since.map(|since| switch_at(&it, tls, since));
+        (it.next.map(|_| switch), it.previous)
     }) {
         Some((Some(None), _)) => "; members and bindings are told of another authority".to_owned(),
         Some((Some(Some(at)), _)) => {

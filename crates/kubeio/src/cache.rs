@@ -110,16 +110,23 @@ pub fn is_same_but_version<K: Resource + Clone + PartialEq>(before: &K, after: &
 type Group<K> = BTreeMap<String, Arc<K>>;
 type Groups<K> = BTreeMap<Key, Group<K>>;
 
+fn groups_in<'a, K>(
+    groups: &'a Groups<K>,
+    namespace: &'a str,
+) -> impl Iterator<Item = (&'a Key, &'a Group<K>)> {
+    let first = Key {
+        namespace: namespace.to_owned(),
+        name: String::new(),
+    };
+    groups
+        .range(first..)
+        .take_while(move |(key, _)| key.namespace == namespace)
+}
+
 /// Another group than `now` that has an object of this namespace and name.
 fn other_group<K: Resource>(groups: &Groups<K>, object: &K, now: Option<&Key>) -> Option<Key> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-    let first = Key {
-        namespace: namespace.clone(),
-        name: String::new(),
-    };
-    let mut near = groups
-        .range(first..)
-        .take_while(|(key, _)| key.namespace == namespace);
+    let mut near = groups_in(groups, &namespace);
     let found = near.find(|(key, group)| Some(*key) != now && group.contains_key(&name));
     found.map(|(key, _)| key.clone())
 }
@@ -239,6 +246,14 @@ impl<K: Resource + Clone> Cache<K> {
             .groups
             .values()
             .flat_map(|group| group.values().cloned())
+            .collect()
+    }
+
+    /// Every object of a namespace.
+    pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
+        let state = self.read();
+        let near = groups_in(&state.groups, namespace);
+        near.flat_map(|(_, group)| group.values().cloned())
             .collect()
     }
 

@@ -14,9 +14,10 @@ use backlot_api::Shared;
 use backlot_core::snapshot::Observed;
 use backlot_kubeio::cache::Key;
 use backlot_standard::layout::{self, names};
-use backlot_standard::operation::{OperationReport, OperationRequest};
+use backlot_standard::operation::{Act, OperationReport, OperationRequest};
 use backlot_standard::request::Reason;
 use backlot_standard::status::MemberStatus;
+use backlot_standard::verb::Verb;
 use backlot_standard::view::SignedView;
 use hyper::Method;
 use k8s_openapi::api::core::v1::Secret;
@@ -100,6 +101,8 @@ struct Cluster {
 struct Member {
     peer: Peer,
     calls: Calls,
+    /// Those about declared objects, which may be many and slow, and must keep no view from it.
+    object_calls: Calls,
     /// The last report over the open watch; `None` before the first.
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
     task: JoinHandle<()>,
@@ -146,12 +149,17 @@ impl NetworkAgents {
         member: &str,
         (method, path): (Method, &'static str),
         body: Vec<u8>,
-        question: Option<String>,
+        (question, is_about_object): (Option<String>, bool),
     ) -> Result<T, CallError> {
         let known = self.lock().get(key).and_then(|cluster| {
             let known = cluster.members.get(member)?;
             let acts = Arc::clone(&cluster.acts);
-            Some((known.peer.clone(), known.calls.clone(), acts))
+            let calls = if is_about_object {
+                &known.object_calls
+            } else {
+                &known.calls
+            };
+            Some((known.peer.clone(), calls.clone(), acts))
         });
         let (peer, calls, acts) = known.ok_or_else(|| CallError::Connect {
             address: member.to_owned(),
@@ -227,6 +235,7 @@ impl Agents for NetworkAgents {
             let followed = Member {
                 peer,
                 calls: Calls::default(),
+                object_calls: Calls::default(),
                 status,
                 task,
             };
@@ -266,7 +275,7 @@ impl Agents for NetworkAgents {
 
     async fn put_view(&self, key: &Key, member: &str, view: &SignedView) -> Result<(), CallError> {
         let body = serde_json::to_vec(view).unwrap_or_default();
-        self.call::<Value>(key, member, (Method::PUT, "/v1/view"), body, None)
+        self.call::<Value>(key, member, (Method::PUT, "/v1/view"), body, (None, false))
             .await
             .map(drop)
     }
@@ -282,7 +291,14 @@ impl Agents for NetworkAgents {
         let question = (request.reason == Reason::Poll)
             .then(|| format!("{:?} {:?}", request.act, request.params));
         let to = (Method::POST, "/v1/operations");
-        self.call(key, member, to, body, question).await
+        self.call(
+            key,
+            member,
+            to,
+            body,
+            (question, request.act == Act::Verb(Verb::Object)),
+        )
+        .await
     }
 }
 

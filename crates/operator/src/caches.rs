@@ -140,6 +140,27 @@ impl Caches {
         self.know(namespace) && (has("") || has(namespace))
     }
 
+    /// Databases of the Accounts of this name that may be lent Secrets in this namespace.
+    pub fn borrowers(&self, to: &Key) -> Vec<Key> {
+        let database = |account: Arc<Account>| {
+            let namespace = account
+                .metadata
+                .namespace
+                .as_ref()
+                .filter(|_| account.metadata.name.as_ref() == Some(&to.name))?;
+            (*namespace == to.namespace || account.spec.binding_namespaces.contains(&to.namespace))
+                .then(|| Key {
+                    namespace: namespace.clone(),
+                    name: account.spec.database.clone(),
+                })
+        };
+        self.accounts
+            .all()
+            .into_iter()
+            .filter_map(database)
+            .collect()
+    }
+
     /// Secrets that may be lent to an Account.
     pub fn lent_to(&self, account: &Account) -> Vec<Arc<Secret>> {
         let others = account.spec.binding_namespaces.iter().cloned();

@@ -16,6 +16,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use x509_parser::extensions::GeneralName;
+use x509_parser::pem::Pem;
 
 /// So long an issuer may take before anybody is told.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
@@ -63,7 +64,7 @@ impl<'a> Request<'a> {
             "request": BASE64.encode(params.serialize_request(&key)?.pem()?),
             "issuerRef": issuer,
             "duration": duration,
-            "usages": ["digital signature", "server auth", "client auth"],
+            "usages": ["digital signature", "server auth"],
         });
         let kind = GroupVersionKind::gvk("cert-manager.io", "v1", "CertificateRequest");
         let namespace = database.namespace().unwrap_or_default();
@@ -95,6 +96,9 @@ impl<'a> Request<'a> {
             .unwrap_or(&Value::Null);
         let words = said["message"].as_str();
         let why = match said["reason"].as_str() {
+            _ if live.data["spec"]["issuerRef"] != self.spec["issuerRef"] => {
+                "somebody has made this request for another issuer".to_owned()
+            }
             Some("Issued") => match self.read(status) {
                 Ok(signed) => return Ok(Some(signed)),
                 Err(why) => why,
@@ -161,7 +165,13 @@ impl<'a> Request<'a> {
         if let Some(name) = self.names.iter().find(|it| !has(it)) {
             return Err(format!("its answer lacks the name {name}"));
         }
-        let ends = Timestamp::from_second(certificate.validity().not_after.timestamp());
+        // An issuer may sign for longer than its own authority holds.
+        let ends = ends(&chain)
+            .into_iter()
+            .min()
+            .min(ends(&root).into_iter().max());
+        let ends = ends.filter(|it| *it > Timestamp::now());
+        let ends = ends.ok_or("its certificate or its authority has ended, or cannot be read")?;
         let pair = |named: &[u8], certificate: &str, key| Pair {
             fingerprint: format!("{:x}", Sha256::digest(named)),
             certificate: certificate.to_owned(),
@@ -170,9 +180,20 @@ impl<'a> Request<'a> {
         Ok(Signed {
             root: pair(root.as_bytes(), &root, String::new()),
             server: pair(&first.contents, &chain, self.key.serialize_pem()),
-            ends: ends.unwrap_or(Timestamp::MAX),
+            ends,
         })
     }
+}
+
+/// When each certificate of a text in PEM ends.
+fn ends(text: &str) -> Vec<Timestamp> {
+    let end = |pem: Pem| {
+        Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
+    };
+    Pem::iter_from_buffer(text.as_bytes())
+        .map_while(Result::ok)
+        .filter_map(end)
+        .collect()
 }
 
 fn unusable(error: kube::Error) -> String {
@@ -187,5 +208,54 @@ fn unusable(error: kube::Error) -> String {
             )
         }
         other => format!("cert-manager cannot be asked: {other}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backlot_testkit::api_server::ApiServer;
+    use rcgen::{Issuer, date_time_ymd};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_certificate_for_our_key_and_names_is_taken_and_no_longer_than_its_authority() {
+        let database = serde_json::from_value(
+            json!({"metadata": {"name": "bank"}, "spec": {"class": "acme"}}),
+        )
+        .unwrap();
+        let issuer = serde_json::from_value(json!({"name": "house"})).unwrap();
+        let terms = Terms {
+            names: ["bank.com.svc", "bank.com"].map(str::to_owned).into(),
+            since: Timestamp::now(),
+            duration: AGAIN,
+        };
+        let [ours, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let request = Request::new(
+            ApiServer::new().client(),
+            &database,
+            &issuer,
+            (&ours.serialize_pem(), &terms),
+        )
+        .unwrap();
+        assert_eq!(request.names, ["bank.com.svc"]);
+        let answer = |key: &KeyPair, name: &str, year| {
+            let mut root = CertificateParams::default();
+            root.not_after = date_time_ymd(year, 1, 1);
+            let leaf = CertificateParams::new([name.to_owned()]).unwrap();
+            let leaf = leaf
+                .signed_by(key, &Issuer::from_params(&root, &other))
+                .unwrap();
+            let root = root.self_signed(&other).unwrap();
+            let status =
+                json!({"ca": BASE64.encode(root.pem()), "certificate": BASE64.encode(leaf.pem())});
+            request
+                .read(&status)
+                .map_or_else(|why| why, |it| it.ends.to_string())
+        };
+        assert_eq!(answer(&ours, "bank.com.svc", 3000), "3000-01-01T00:00:00Z");
+        assert!(answer(&ours, "bank.com.svc", 2000).contains("has ended"));
+        assert!(answer(&other, "bank.com.svc", 3000).contains("another key"));
+        assert!(answer(&ours, "shop.com.svc", 3000).contains("lacks the name"));
     }
 }

@@ -67,14 +67,11 @@ impl<A: Agents> Controller for Declared<A> {
         if snapshot.is_some() && !operator.agents.is_acquainted(&of) {
             return Ok(Some(SOON));
         }
-        let (wanted, all) = (
-            snapshot.as_ref().and_then(validate::routed),
-            caches.declared.all(),
-        );
-        let others = all.iter().map(|it| &**it);
-        let others: Vec<_> = others
-            .filter(|it| it.metadata.namespace == object.metadata.namespace)
-            .collect();
+        let wanted = snapshot.as_ref().and_then(validate::routed);
+        let near = snapshot
+            .as_ref()
+            .map(|_| caches.declared.in_namespace(&key.namespace));
+        let others: Vec<_> = near.iter().flatten().map(|it| &**it).collect();
         let facts = Facts {
             now: Timestamp::now(),
             object: &object,

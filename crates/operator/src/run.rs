@@ -367,19 +367,11 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         &caches.accounts,
         touching(&[&queues.accounts]),
     );
-    let (queue, accounts) = (Arc::clone(&queues.accounts), Arc::clone(&caches.accounts));
+    let (queue, all) = (Arc::clone(&queues.accounts), caches.clone());
     let lent = move |to: Key| {
-        let is_meant = |key: &Key| {
-            accounts
-                .group(key)
-                .iter()
-                .any(|it| it.metadata.name.as_ref() == Some(&to.name))
-        };
-        accounts
-            .keys()
-            .into_iter()
-            .filter(is_meant)
-            .for_each(|key| queue.touch(&key));
+        all.borrowers(&to)
+            .iter()
+            .for_each(|key| queue.touch_paced(key))
     };
     let declared = touching(&[&queues.declared]);
     watch_kind(client, scope, Config::default(), &caches.declared, declared);

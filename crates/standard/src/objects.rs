@@ -23,7 +23,9 @@ pub struct ObjectKind {
 pub enum ObjectAct {
     /// Change nothing.
     Read,
-    /// Make it if it is not there, and give it the settings.
+    /// Make it if it is not there.
+    Create,
+    /// Make it, or give it the settings.
     Apply,
     /// Remove it with its data.
     Drop,

@@ -31,6 +31,9 @@ pub struct Tls {
     /// Files that the engine reads only when it starts; it is restarted for another content.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_at_start: Vec<File>,
+    /// Whether members are safe with an authority in `ca.crt` that signs for strangers, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared_authority: bool,
 }
 
 /// A file that members get.
@@ -50,8 +53,17 @@ pub enum File {
 impl Tls {
     /// How many restarts lie between two stages.
     pub fn restarts_between(&self, one: Stage, other: Stage) -> usize {
-        let lies_between = |it: &&Stage| one.min(other) < **it && **it <= one.max(other);
-        self.restarts.iter().filter(lies_between).count()
+        // An engine that started without TLS has read no file.
+        let needs = |it: &Stage| {
+            self.restarts.contains(it) || *it == Stage::Allowed && !self.read_at_start.is_empty()
+        };
+        let lies_between = |it: &Stage| one.min(other) < *it && *it <= one.max(other);
+        let stages = [Stage::Allowed, Stage::Preferred, Stage::Required];
+        stages
+            .into_iter()
+            .filter(lies_between)
+            .filter(needs)
+            .count()
     }
 
     /// The stage nearest to `wanted` that an engine has without a restart.
@@ -162,6 +174,7 @@ mod tests {
             extra: BTreeMap::new(),
             restarts: vec![Allowed, Required],
             read_at_start: vec![],
+            shared_authority: false,
         };
         for (started, wanted, reached) in [
             (Disabled, Allowed, Disabled),

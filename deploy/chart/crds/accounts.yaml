@@ -35,6 +35,14 @@ spec:
           spec:
             description: A user, and what it may do.
             properties:
+              bindingNamespaces:
+                description: Other namespaces that get the binding, too, once they have a Secret that asks for it.
+                items:
+                  maxLength: 63
+                  minLength: 1
+                  type: string
+                maxItems: 16
+                type: array
               database:
                 description: Name of the Database, in the same namespace. Immutable.
                 maxLength: 32
@@ -70,6 +78,12 @@ spec:
                 maxItems: 32
                 minItems: 1
                 type: array
+              passwordSecret:
+                description: Secret with the key `password` and the label backlot.dev/account=NAME. Backlot makes the password when absent.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                type: string
               rotation:
                 description: When it gets a new password; never when absent.
                 properties:

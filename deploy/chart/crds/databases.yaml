@@ -542,6 +542,30 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  issuerRef:
+                    description: Who signs, by cert-manager; an authority of the Database's own when absent.
+                    nullable: true
+                    properties:
+                      group:
+                        default: cert-manager.io
+                        description: API group of an external issuer.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      kind:
+                        default: Issuer
+                        description: '`ClusterIssuer`, or the kind of an external issuer; `Issuer` when absent.'
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Its name.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
                   mode:
                     description: What clients must do.
                     enum:

@@ -16,9 +16,10 @@ spec:
   matchConstraints:
     resourceRules:
       - operations: [CREATE, UPDATE, DELETE]
-        apiGroups: ["", discovery.k8s.io, networking.k8s.io, policy, snapshot.storage.k8s.io]
+        apiGroups: ["", cert-manager.io, discovery.k8s.io, networking.k8s.io, policy, snapshot.storage.k8s.io]
         apiVersions: ["*"]
         resources:
+          - certificaterequests
           - endpointslices
           - networkpolicies
           - persistentvolumeclaims
@@ -55,8 +56,9 @@ spec:
       expression: >-
         size(variables.secrets) > 0 && oldObject != null &&
         dyn(oldObject).metadata.?labels[?'backlot.dev/account-namespace'].hasValue() &&
-        dyn(oldObject).metadata.?labels == dyn(object).metadata.?labels &&
-        dyn(oldObject).metadata.?annotations == dyn(object).metadata.?annotations
+        dyn(oldObject).?immutable == dyn(object).?immutable &&
+        ['annotations', 'finalizers', 'labels', 'ownerReferences'].all(field,
+          dyn(oldObject).metadata[?field] == dyn(object).metadata[?field])
     # Each volume that is changed, as it was and as it is to be.
     - name: volumes
       expression: >-
@@ -97,6 +99,10 @@ spec:
       expression: >-
         variables.secrets.all(secret,
           secret.type == 'Opaque' || secret.type.startsWith('servicebinding.io/'))
+    - message: The operator asks only for certificates of servers.
+      expression: >-
+        request.resource.resource != 'certificaterequests' || object == null ||
+        (!dyn(object).spec.?isCA.orValue(false) && dyn(object).spec.usages == ['digital signature', 'server auth'])
     # With externalIPs a Service would get the traffic to any address.
     - message: The operator's Services are of the types that the value exposure allows, without externalIPs.
       expression: >-

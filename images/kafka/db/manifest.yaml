@@ -54,6 +54,7 @@ tls:
     ssl.truststore.type: PEM
   # A broker registers its listeners at its start: `tls` opens, `outside` changes, `client` closes.
   restarts: [Allowed, Preferred, Required]
+  sharedAuthority: true # members have a key of their own
 accounts:
   overlap: twinUser
   reserved: [app, peer]

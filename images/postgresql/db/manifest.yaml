@@ -39,6 +39,7 @@ binding:
       ?target_session_attrs=prefer-standby&connect_timeout=2"
 tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property sslrootcert.
   port: postgresql
+  sharedAuthority: true # members prove their password with the channel bound
   uri: "postgresql://{username}:{password}@{host}:{port},{hosts}/{database}\
     ?target_session_attrs=read-write&connect_timeout=2&sslmode=verify-full"
   extra:

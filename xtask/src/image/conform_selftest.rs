@@ -55,12 +55,25 @@ const fn by_itself(rule: &'static str, check: &'static str) -> Trial {
     by_lines(rule, "", check)
 }
 
-/// A rule of TLS or accounts, which the fake engine does not have, broken by a script of `sed` for the verbs of a real one.
-const fn by_edit(rule: &'static str, script: &'static str, check: &'static str) -> Trial {
-    Trial {
-        base: "redis",
-        ..by_lines(rule, script, check)
+/// Rules that the fake engine cannot break, as it has neither TLS nor accounts. A type's file `test/broken` has one in each
+/// line: its name, the check, and a script of `sed` for the verbs.
+fn by_edits(store: &Store) -> Result<Vec<Trial>> {
+    let mut trials = vec![];
+    for folder in fs::read_dir(store.checkout().join("images"))? {
+        let folder = folder?;
+        let text = fs::read_to_string(folder.path().join("test/broken")).unwrap_or_default();
+        let base = &*folder.file_name().display().to_string().leak();
+        for line in text.leak().lines() {
+            let [rule, check, script] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+                bail!("test/broken of {base}: `{line}` is not RULE CHECK SCRIPT");
+            };
+            trials.push(Trial {
+                base,
+                ..by_lines(rule, script, check)
+            });
+        }
     }
+    Ok(trials)
 }
 
 /// Gives the fake image backups.
@@ -180,36 +193,6 @@ const TRIALS: &[Trial] = &[
         BACKS_UP,
         "broken-streams-restore-nothing",
     ),
-    by_edit(
-        "takes-clear-text",
-        "s/echo port 0/echo port 6379/",
-        "clear-text-is-refused",
-    ),
-    by_edit(
-        "keeps-its-certificate",
-        "s/SET $(doors |/& grep -v file |/; s,timeout 10 openssl s_client.*,cat $DB_SECRETS/tls/server.pem |,",
-        "tls-changes-while-it-serves",
-    ),
-    by_edit(
-        "readers-write",
-        "s/%R~/%RW~/",
-        "accounts-keep-to-their-grants",
-    ),
-    by_edit(
-        "keeps-deleted-users",
-        "s/ACL DELUSER/ECHO/",
-        "accounts-keep-to-their-grants",
-    ),
-    by_edit(
-        "has-one-password",
-        r"s/\[ab\] |/& tail -n 1 |/",
-        "passwords-overlap",
-    ),
-    by_edit(
-        "keeps-old-passwords",
-        "s/$name reset /$name /",
-        "passwords-overlap",
-    ),
     sound("backs-up", BACKS_UP, "backups-can-be-killed"),
     sound("backs-up", BACKS_UP, "backup-under-load-is-restored"),
     sound("backs-up", BACKS_UP, "broken-streams-restore-nothing"),
@@ -229,8 +212,10 @@ const TRIALS: &[Trial] = &[
 
 /// Runs the kit on every broken image, or on those whose rule or check is named in `only`.
 pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
+    let edited = by_edits(store)?;
+    let all = || TRIALS.iter().chain(&edited);
     let is_called = |trial: &Trial, name: &String| name == trial.rule || name == trial.check;
-    let is_known = |name: &&String| TRIALS.iter().any(|trial| is_called(trial, name));
+    let is_known = |name: &&String| all().any(|trial| is_called(trial, name));
     if let Some(name) = only.iter().find(|name| !is_known(name)) {
         bail!("no broken image has a rule or check {name}");
     }
@@ -239,12 +224,12 @@ pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
     let folder = store.subfolder("conform-selftest")?;
     let named = |trial: &&Trial| only.is_empty() || only.iter().any(|name| is_called(trial, name));
     let mut bases = BTreeMap::new();
-    for trial in TRIALS.iter().filter(named) {
+    for trial in all().filter(named) {
         if let Entry::Vacant(place) = bases.entry(trial.base) {
             engine.give(place.insert(build(store, trial.base)?))?;
         }
     }
-    let waiting = Mutex::new(TRIALS.iter().filter(named));
+    let waiting = Mutex::new(all().filter(named));
     let next = || {
         let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.next()

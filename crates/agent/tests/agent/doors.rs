@@ -196,7 +196,10 @@ fn a_file_that_is_read_at_a_start_only_is_confirmed_after_a_restart() {
         member.show(&with_doors(&member, generation, certificate, i64::MAX, &[]));
         member.wait("it asks for a restart", || {
             let config = member.status().config;
-            config.pending_restart == ["tls"] && config.tls.is_some_and(|it| it.digest.is_empty())
+            let unconfirmed = config.tls.is_some_and(|it| {
+                it.certificate.is_none() && (it.stage == Stage::Disabled || it.digest.is_empty())
+            });
+            config.pending_restart == ["tls"] && unconfirmed
         });
         assert_eq!(member.status().config.error, None);
         member.operate(&operation(certificate, Act::Restart));

@@ -18,7 +18,16 @@ const LONGEST: usize = 128;
 
 /// Leaves of such a Secret what is read.
 pub fn slim_lent(secret: &mut Secret) {
-    secret.metadata.annotations = None;
+    let metadata = &mut secret.metadata;
+    (
+        metadata.annotations,
+        metadata.finalizers,
+        metadata.owner_references,
+        secret.type_,
+    ) = (None, None, None, None);
+    secret
+        .labels_mut()
+        .retain(|key, _| [ACCOUNT, ACCOUNT_NAMESPACE, MANAGED_BY].contains(&&**key));
     if label(secret, ACCOUNT_NAMESPACE).is_some() {
         return veil(secret);
     }

@@ -65,19 +65,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
     if let Some(why) = objects::unreadable(secret) {
-        let told = |it: &Shared<Account>| {
-            with_status(
-                facts,
-                it,
-                it.status.clone().unwrap_or_default(),
-                Err(refuse(why.reason, &*why.message)),
-            )
-        };
-        let statuses = facts.accounts.iter().filter_map(told).collect();
-        return Step {
-            statuses,
-            ..Step::default()
-        };
+        return tell_all(facts, &refuse(why.reason, why.message));
     }
     let stored = Ledger::of(secret);
     let (mut step, mut ledger) = (Step::default(), stored.clone());
@@ -136,6 +124,22 @@ pub fn step(facts: &Facts<'_>) -> Step {
         });
     }
     step
+}
+
+/// Nothing is done but to say why.
+fn tell_all(facts: &Facts<'_>, why: &Refusal) -> Step {
+    let told = |it: &Shared<Account>| {
+        with_status(
+            facts,
+            it,
+            it.status.clone().unwrap_or_default(),
+            Err(why.clone()),
+        )
+    };
+    Step {
+        statuses: facts.accounts.iter().filter_map(told).collect(),
+        ..Step::default()
+    }
 }
 
 fn with_finalizer(account: &Account, has_it: bool) -> Account {

@@ -36,12 +36,13 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
             "mode: this image of {image} has no TLS. Leave the field out"
         )),
-        Some(TlsMode::Disabled) | None => tls
-            .issuer_ref
-            .as_ref()
-            .map(|_| format!("issuerRef: this image of {image} has no TLS. Leave the field out")),
+        Some(TlsMode::Disabled) | None => None,
     };
-    let all = why.into_iter().chain(times(tls).err());
+    let takes_issuers = manifest.tls.as_ref().is_some_and(|it| it.shared_authority);
+    let unsafe_issuer = (tls.issuer_ref.is_some() && !takes_issuers).then(|| {
+        format!("issuerRef: this image of {image} is safe only with an authority of its own. Leave the field out")
+    });
+    let all = why.or(unsafe_issuer).into_iter().chain(times(tls).err());
     all.map(|why| refuse("TlsRefused", format!("spec.tls.{why}")))
         .collect()
 }

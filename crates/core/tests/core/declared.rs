@@ -63,7 +63,7 @@ impl Scene {
     }
 
     fn engine(&mut self, params: &Map<String, Value>) -> Value {
-        if params["act"] == "apply" {
+        if params["act"] == "apply" || params["act"] == "create" && self.topic.is_none() {
             self.made += 1;
             let (_, values) = self.topic.get_or_insert((self.made, Map::new()));
             for setting in params["config"].as_array().unwrap() {
@@ -149,7 +149,7 @@ fn a_bad_spec_is_refused_by_its_field_before_the_engine_hears_of_it() {
     for (spec, words) in [
         (
             json!({"kind": "queue"}),
-            "spec.kind: there is no `queue`; this image of acme has topic",
+            "spec.kind: there is no `queue`; this image of acme-quorum has topic",
         ),
         (
             json!({"name": "__offsets"}),
@@ -164,7 +164,6 @@ fn a_bad_spec_is_refused_by_its_field_before_the_engine_hears_of_it() {
             json!({"config": {"size": "lots"}}),
             "spec.config.size: `lots` is not",
         ),
-        (json!({"database": "other"}), "there is no Database other"),
     ] {
         let mut scene = Scene::new();
         let said = scene.apply("a", &spec);
@@ -238,4 +237,20 @@ fn a_paused_database_keeps_its_objects_as_they_are() {
     );
     scene.delete("a");
     assert!(scene.topic.is_some_and(|it| it.1.is_empty()) && scene.objects.len() == 1);
+}
+
+#[test]
+fn one_that_is_there_is_taken_over_as_it_is() {
+    let mut scene = Scene::new();
+    scene.topic = Some((7, from(json!({"keep": "-1"}))));
+    assert!(
+        scene
+            .apply("a", &json!({"config": {"keep": "1s"}}))
+            .starts_with("Drifted: topic t has keep -1, not 1000")
+    );
+    assert!(
+        scene
+            .apply("a", &json!({"requestId": "1"}))
+            .starts_with("Ready")
+    );
 }

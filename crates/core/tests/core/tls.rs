@@ -301,3 +301,31 @@ fn with_an_issuer_a_request_gives_members_new_keys_and_clients_nothing_new() {
     assert!(after.server != before.server && after.authority.peer != before.authority.peer);
     assert_eq!((world.bound("ca.crt"), after.previous), (bound, None));
 }
+
+#[test]
+fn an_issuer_that_fails_keeps_no_other_from_renewing_and_ready_says_so() {
+    for first in [Value::Null, json!({"name": "house"})] {
+        let mut world = ready(&json!({"issuerRef": first}));
+        let before = keyring(&world);
+        world.now = world.plan().due.unwrap();
+        world.edit(json!({"tls": {"issuerRef": {"name": "broken"}}}));
+        for _ in 0..6 {
+            world.now += SignedDuration::from_secs(50);
+            world.step();
+        }
+        assert_ne!(keyring(&world).server, before.server);
+        assert!(
+            world
+                .condition("Ready")
+                .starts_with("False CertificateRequested")
+        );
+    }
+}
+
+#[test]
+fn an_image_whose_members_would_trust_strangers_takes_no_issuer() {
+    let mut image = Shape::Quorum.with_doors();
+    image.manifest.tls.as_mut().unwrap().shared_authority = false;
+    let world = World::of(image, json!({"tls": {"issuerRef": {"name": "house"}}}));
+    assert!(world.refusals()[0].contains("is safe only with an authority of its own"));
+}

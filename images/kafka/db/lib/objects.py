@@ -5,7 +5,7 @@ from time import monotonic, sleep
 from kafka import Refused
 from sdk import env
 
-TOPIC, SET, UNKNOWN, WAIT = 2, 0, 3, 4000
+TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
 
 
 def read(client, name, keys):
@@ -18,7 +18,9 @@ def read(client, name, keys):
         if error.code != UNKNOWN:
             raise
         return {"exists": False}
-    values = {it["name"]: it["value"] for it in told["results"][0]["configs"] if it["name"] in keys}
+    # What it only inherits would change with the Database's settings.
+    own = [it for it in told["results"][0]["configs"] if it["source"] == OWN]
+    values = {it["name"]: it["value"] for it in own if it["name"] in keys}
     values["partitions"] = str(len(topic["partitions"]))
     return {"exists": True, "id": topic["id"], "values": values}
 
@@ -44,13 +46,15 @@ def keep(client):
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
 
     def is_done(found):
+        if act == "create":
+            return found["exists"]
         if act == "apply":
             return found["exists"] and wanted.items() <= found["values"].items()
         return act == "read" or not found["exists"] or found["id"] != known
 
     if is_done(found := read(client, name, wanted)):
         return False, found
-    if act == "apply":
+    if act != "drop":
         apply(client, name, wanted, found)
     else:
         client.call("DeleteTopics", topics=[{"name": None, "id": known}], timeout=WAIT)

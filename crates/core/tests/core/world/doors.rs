@@ -67,7 +67,7 @@ impl Shape {
         let port = image.manifest.binding.port.clone();
         image.pinned += "-doors";
         image.manifest.tls = from(
-            json!({"port": port, "uri": "acmes://{username}@{host}", "extra": {"verify": "yes"}}),
+            json!({"port": port, "uri": "acmes://{username}@{host}", "extra": {"verify": "yes"}, "sharedAuthority": true}),
         );
         let grant = json!({"kind": "database", "access": ["Read", "Own"], "description": ""});
         image.manifest.accounts =

@@ -2,7 +2,8 @@
 -- keeps it from being dropped.
 select count(*) = 0 as is_missing, coalesce(min(pg_get_userbyid(datdba)), '') as owner,
   case when bool_or(rolsuper) then 'the database ' || :'database' || ' is a superuser''s'
-    when count(*) = 0 and :'act' = 'apply' then 'there is no database ' || :'database' else '' end
+    when count(*) = 0 and :'act' in ('create', 'apply') then 'there is no database ' || :'database'
+    else '' end
   as why from pg_database join pg_roles on pg_roles.oid = datdba where datname = :'database' \gset
 \ir ../accounts/refuse.sql
 \if :is_missing
@@ -12,7 +13,7 @@ select '{"exists": false}';
 set role :"owner";
 select format('create extension %I schema %I', name, coalesce(schema, 'public'))
   from pg_available_extensions left join pg_available_extension_versions using (name)
-  where :'act' = 'apply' and name = :'extension' and version = default_version
+  where :'act' in ('create', 'apply') and name = :'extension' and version = default_version
   and installed_version is null \gexec
 select format('drop extension %I', extname)
   from pg_extension where :'act' = 'drop' and extname = :'extension' and oid::text = :'id' \gexec
