@@ -1,4 +1,4 @@
-standard: "0.7"
+standard: "0.8"
 engine: zookeeper
 version: 3.8.6
 # Every voter that follows the elected leader serves reads and writes.
@@ -11,6 +11,7 @@ membership: {change: one, start: serial, quorum: true, ids: {min: 1, max: 254}}
 roll: {order: leaderLast}
 ports:
   - {name: client, port: 2181, purpose: client}
+  - {name: tls, port: 2281, purpose: client}
   - {name: quorum, port: 2888, purpose: peer}
   - {name: election, port: 3888, purpose: peer}
   - {name: metrics, port: 7000, purpose: metrics}
@@ -35,6 +36,15 @@ binding:
     jaas.conf: >-
       Client { org.apache.zookeeper.server.auth.DigestLoginModule
       required username="{username}" password="{password}"; };
+tls:
+  port: tls
+  uri: "zookeeper+ssl://{username}:{password}@{hosts}"
+  extra:
+    zookeeper.client.secure: "true"
+    zookeeper.clientCnxnSocket: org.apache.zookeeper.ClientCnxnSocketNetty
+    zookeeper.ssl.trustStore.type: PEM
+  # What its ports take, and what it speaks to members, a server reads at its start.
+  restarts: [Allowed, Preferred, Required]
 # A member that waits for a majority is not up: only a wedged start is worth a restart.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
@@ -46,7 +56,7 @@ upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]
 config:
   heap: {type: bytes, minimum: 50331648, default: three quarters of the memory less 64Mi,
-    description: "Java's heap, which holds all data. At most the memory less 96Mi."}
+    description: "Java's heap, which holds all data. At most the memory less 96Mi, with TLS 112Mi."}
   logLevel: {type: string, enum: [error, warn, info, debug], default: info,
     description: Level of the server's log.}
   # Time.

@@ -5,5 +5,8 @@
   <root level="${logLevel}"><appender-ref ref="output"/></root>
   <!-- The lines about four-letter words would be one a second. -->
   <logger name="org.apache.zookeeper.server.NIOServerCnxn" level="warn"/>
+  <logger name="org.apache.zookeeper.server.NettyServerCnxn" level="warn"/>
   <logger name="org.apache.zookeeper.server.command" level="warn"/>
+  <!-- 3.9 would say at each connection that it trusts no certificates of clients. -->
+  <logger name="org.apache.zookeeper.common.ClientX509Util" level="error"/>
 </configuration>

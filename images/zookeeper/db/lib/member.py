@@ -8,6 +8,8 @@ from sdk import done, env, fail, holds, members, memory, report, settings
 
 DATA = "/data/zookeeper"
 SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member in ZooKeeper's lists of members
+STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
+SPEAKS_TLS = STAGE in ("Preferred", "Required")
 
 
 def parse(text):
@@ -16,12 +18,26 @@ def parse(text):
     return dict(line.partition("=")[::2] for line in lines)
 
 
-def exchange(text, port, host="127.0.0.1", seconds=2):
+def is_encrypted(host):
+    """The own server takes clear text from its verbs in every stage."""
+    return SPEAKS_TLS and host != "127.0.0.1"
+
+
+def reach(host, port, seconds):
+    if port == 2181 and is_encrypted(host):
+        import tls
+
+        return tls.connect(host, seconds)
     # As bytes: for a text Python loads its rules of international names, which are dear for a poll.
     family, *_, address = getaddrinfo(host.encode(), port, 0, SOCK_STREAM)[0]
     connection = socket(family)
     connection.settimeout(seconds)
     connection.connect(address)
+    return connection
+
+
+def exchange(text, port, host="127.0.0.1", seconds=2):
+    connection = reach(host, port, seconds)
     try:
         connection.send(text.encode())
     except BrokenPipeError:  # what a reset is called when it is noticed late
@@ -78,7 +94,8 @@ def role():
 
 def health():
     try:
-        mode = ask("srvr").get("Mode")
+        told = ask("srvr")
+        mode = told.get("Mode")
         voters = [key for key in ask("conf") if key.startswith("server.")]
         numbers = ask("mntr") if mode == "leader" else {}
     except ConnectionRefusedError:
@@ -100,7 +117,20 @@ def health():
         report("degraded", "MembersMissing", f"{synced} of {len(voters)} members are in sync")
     if int(numbers.get("zk_digest_mismatches_count", 0)):
         report("degraded", "DigestMismatch", "a transaction gave different data on two members")
+    if STAGE != "Disabled":  # a full port for TLS keeps no poll out
+        with open("/run/db/settings", encoding="utf-8") as file:
+            if 0 < int(parse(file.read())["maxCnxns"]) < int(told["Connections"]):
+                report("degraded", "TooManyConnections", "it has as many clients as maxCnxns")
     report("ok")
+
+
+def reconfigure():
+    """No setting is live, and another stage comes by a restart."""
+    if STAGE == "Disabled":
+        done(output={"values": {}})
+    import tls
+
+    done(output={"values": {}, "certificate": tls.certificate()})
 
 
 def head(path):
@@ -146,12 +176,25 @@ def newest_list():
     return max(lists, key=lambda known: int(known.get("version", "0"), 16))
 
 
+def tls_settings():
+    if STAGE == "Disabled":
+        return []
+    factory = "Loopback" if STAGE == "Required" else "NettyServerCnxnFactory"
+    with open("/db/lib/tls.cfg", encoding="utf-8") as file:
+        return [
+            file.read().format(files=FILES),
+            f"serverCnxnFactory=org.apache.zookeeper.server.{factory}\n",
+            f"portUnification={str(STAGE != 'Required').lower()}\n",
+            f"sslQuorum={str(SPEAKS_TLS).lower()}\n",
+        ]
+
+
 def render():
     limit, given = memory(160 << 20), settings(typed=False)
-    # Beside the heap Java needs 64 MiB, verbs and agent 32.
+    # Beside the heap Java needs 64 MiB, for TLS 16 more; verbs and agent need 32.
     heap = int(given.pop("heap") or (limit * 3 // 4 - (64 << 20) if limit else 256 << 20))
     if limit:  # refused here, at a restart, it would cost a member that was well
-        heap = min(heap, limit - (96 << 20))
+        heap = min(heap, limit - ((96 if STAGE == "Disabled" else 112) << 20))
     java = [f"-Xmx{max(heap, 48 << 20) >> 10}k", f"-DlogLevel={given.pop('logLevel')}"]
     java += [f"-Djute.maxbuffer={given.pop('jute.maxbuffer')}"]
     if heap < 256 << 20:
@@ -174,6 +217,7 @@ def render():
     if len(listed) == 1 and not founds:
         listed = []  # alone it would make an ensemble of its own
     lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
+    lines += tls_settings()
     with open("/db/lib/jaas.conf", encoding="utf-8") as file:
         files = {"/run/db/jaas.conf": file.read()}
     files |= {"/run/db/settings": "".join(lines), "/run/db/members": "".join(listed)}

@@ -3,7 +3,7 @@
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 from kazoo.handlers.threading import KazooTimeoutError
-from member import parse
+from member import FILES, is_encrypted, parse
 from sdk import secret
 
 silent = (OSError, KazooTimeoutError, ConnectionLoss, SessionExpiredError)
@@ -12,7 +12,11 @@ silent = (OSError, KazooTimeoutError, ConnectionLoss, SessionExpiredError)
 def connect(*hosts):
     """To the first that serves. With the list of members, and its version."""
     login = {"mechanism": "DIGEST-MD5", "username": "super", "password": secret("super")}
-    client = KazooClient(",".join(hosts), timeout=4, randomize_hosts=False, sasl_options=login)
+    options = {"timeout": 4, "randomize_hosts": False, "sasl_options": login}
+    if is_encrypted(hosts[0]):
+        hosts = [f"{host}:2281" for host in hosts]
+        options |= {"use_ssl": True, "ca": f"{FILES}/ca.crt"}
+    client = KazooClient(",".join(hosts), **options)
     client.start(5 * len(hosts))
     client.sync("/zookeeper/config")
     text, stat = client.get("/zookeeper/config")

@@ -1,0 +1,30 @@
+"""doors.py LEADER: what another member, or a stranger in its place, gets from the leader."""
+
+import socket
+import ssl
+import sys
+from contextlib import suppress
+from unittest import TestCase
+
+leader, refuses = sys.argv[1], TestCase().assertRaisesRegex
+
+
+def encrypted(port, version):
+    context = ssl.create_default_context(cafile="/run/db/secrets/tls/ca.crt")
+    context.minimum_version = context.maximum_version = version
+    return context.wrap_socket(socket.create_connection((leader, port), 20), server_hostname=leader)
+
+
+for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
+    server = encrypted(2281, version)
+    server.send(b"ruok")
+    assert server.recv(4) == b"imok"
+with refuses(ConnectionRefusedError, ""):
+    socket.create_connection((leader, 2181), 20)
+for port in 2888, 3888:
+    with refuses((ssl.SSLError, ConnectionError), "BAD_CERTIFICATE|reset|Broken pipe"):
+        encrypted(port, ssl.TLSVersion.TLSv1_2)
+    # Were clear text taken, the server would wait for the rest of these words.
+    with suppress(ConnectionResetError), socket.create_connection((leader, port), 20) as server:
+        server.send(bytes(5))
+        assert server.recv(1) == b""
