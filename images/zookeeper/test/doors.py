@@ -1,16 +1,21 @@
 """doors.py LEADER: what another member, or a stranger in its place, gets from the leader."""
 
+import re
 import socket
 import ssl
 import sys
 from contextlib import suppress
+from pathlib import Path
 from unittest import TestCase
 
-leader, refuses = sys.argv[1], TestCase().assertRaisesRegex
+lists = "".join(path.read_text() for path in Path("/data/zookeeper/conf").glob("*.dynamic.*"))
+leader, refuses = re.search(rf"=({sys.argv[1]}\.[^:]*):", lists)[1], TestCase().assertRaisesRegex
 
 
-def encrypted(port, version):
+def encrypted(port, version, key=None):
     context = ssl.create_default_context(cafile="/run/db/secrets/tls/ca.crt")
+    if key:
+        context.load_cert_chain(key)
     context.minimum_version = context.maximum_version = version
     return context.wrap_socket(socket.create_connection((leader, port), 20), server_hostname=leader)
 
@@ -22,7 +27,8 @@ for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
 with refuses(ConnectionRefusedError, ""):
     socket.create_connection((leader, 2181), 20)
 for port in 2888, 3888:
-    with refuses((ssl.SSLError, ConnectionError), "BAD_CERTIFICATE|reset|Broken pipe"):
+    encrypted(port, ssl.TLSVersion.TLSv1_2, "/run/db/secrets/tls/peer.pem").close()
+    with refuses((ssl.SSLError, ConnectionError), "ALERT|reset|Broken pipe"):
         encrypted(port, ssl.TLSVersion.TLSv1_2)
     # Were clear text taken, the server would wait for the rest of these words.
     with suppress(ConnectionResetError), socket.create_connection((leader, port), 20) as server:
