@@ -1,4 +1,4 @@
-standard: "0.5"
+standard: "0.8"
 engine: etcd
 version: 3.4.23
 components:
@@ -12,9 +12,17 @@ durability: [{level: Quorum, confirms: flushed}]
 membership: {quorum: true, change: one, start: serial}
 ports:
   - {name: client, port: 2379, purpose: client}
+  - {name: tls, port: 2382, purpose: client}
   - {name: peer, port: 2380, purpose: peer}
   - {name: metrics, port: 2381, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Puts, metric: etcd_mvcc_put_total, rate: true}
+    - {title: Reads, metric: etcd_mvcc_range_total, rate: true}
+    - {title: Database, metric: etcd_mvcc_db_total_size_in_bytes, unit: bytes}
+    - {title: Waiting proposals, metric: etcd_server_proposals_pending}
+    - {title: Changes of leader, metric: etcd_server_leader_changes_seen_total}
 volumes:
   - {name: data, path: /data}
 secrets:
@@ -29,6 +37,14 @@ binding:
   uri: "{members}"
   member: "http://{host}:{port}"
   shell: [/db/lib/shell]
+# etcd opens and closes ports at its start only.
+tls: {port: tls, uri: "https://{host}:{port}", restarts: [Allowed, Required]}
+accounts:
+  overlap: twinUser
+  reserved: [app, root]
+  grants:
+    - {kind: keys, access: [Read, Write], patterns: true, workload: "record-*",
+       description: "A key, or all that begin alike: /shop/*"}
 # For a build of this folder with etcd 3.5.
 upgrade:
   ranges:

@@ -4,8 +4,19 @@
 DATA=/data/etcd
 PEER_URL="https://$DB_SELF_NAME:2380"
 
+# post HOST PATH OPTION…: curl. The own member is `localhost`, and takes clear text there in every
+# stage of TLS.
+post() {
+  case $1/$DB_TLS in
+    localhost/* | */Disabled | */Allowed) set -- "$@" "http://$1:2379/v3/$2" ;;
+    *) set -- "$@" --cacert "$DB_SECRETS/tls/ca.crt" "https://$1:2382/v3/$2" ;;
+  esac
+  shift 2
+  curl -s "$@"
+}
+
 # status HOST SECONDS: what a member says of itself, without a password and without a quorum.
-status() { curl -s -m "$2" -d '{}' "http://$1:2379/v3/maintenance/status"; }
+status() { post "$1" maintenance/status -m "$2" -d '{}'; }
 
 # field NAME STATUS: a number of it. Much cheaper than jq, for verbs that are polled.
 field() {
@@ -18,14 +29,13 @@ field() {
 # was decided before. The password goes through a pipe: printf is the shell's own.
 login() {
   token=$(printf '{"name": "root", "password": "%s"}' "$(cat "$(secret root)")" |
-    curl -s -m 4 --data-binary @- "http://$1:2379/v3/auth/authenticate" | jq -r '.token // empty')
+    post "$1" auth/authenticate -m 4 --data-binary @- | jq -r '.token // empty')
   [ -n "$token" ]
 }
 
 # ask HOST PATH BODY: the answer, which may be an error.
 ask() {
-  printf 'header = "Authorization: %s"\n' "${token-}" |
-    curl -s -m 10 -K - -d "$3" "http://$1:2379/v3/$2"
+  printf 'header = "Authorization: %s"\n' "${token-}" | post "$1" "$2" -m 10 -K - -d "$3"
 }
 
 # login_elsewhere: sets `server`, through which members change. Learners and who is away refuse; the

@@ -1,0 +1,65 @@
+# An account is a role, and a user for each password. Applications reach every key, so what must be
+# noted is in the names of roles, which only root can list:
+#   backlot:account:NAME        has the rights
+#   backlot:password:USER:SUM   the user is an account's; if it is there, it has this password
+#   backlot:view:CLUSTER:NUMBER by which view accounts were last changed
+# Requests are [path, body]. The steps may be cut off anywhere, and all that take away come first.
+def by_user($text; file; value): [$text | split("\n")[] | split(" ") | select(length > 1)
+  | {key: (file | split("/account.")[-1] | split("/") | join("_")), value: value}] | from_entries;
+def is_pattern: .name | rtrimstr("*") | contains("*") | not;
+def keys_named:
+  if . == "*" then {key: "\u0000", range_end: "\u0000"}
+  elif endswith("*") then {key: .[:-1], range_end: (.[:-1] | explode | .[-1] += 1 | implode)}
+  else {key: .} end | map_values(@base64);
+# READ is the default, which etcd leaves out.
+def rights: [.grants[]? | select(is_pattern)] | group_by(.name) | map(
+  (.[0].name | keys_named) + if any(.access == "Write") then {permType: "READWRITE"} else {} end);
+
+$request[0] as $request | ($lists[0].users // []) as $users | ($lists[1].roles // []) as $roles
+| def noted($kind): [$roles[] | select(startswith("backlot:\($kind):"))];
+noted("password") as $notes | noted("account") as $held | noted("view") as $views
+| ($users - ($notes | map(split(":")[2]))) as $strangers | ($users - $strangers) as $made
+| def questions: ($held[] | ["role/get", {role: .}]), ($made[] | ["user/get", {name: .}]);
+def plan:
+  ([$held + $made, $details] | transpose | map({key: .[0], value: .[1]}) | from_entries) as $has
+  | by_user($sums; .[-1]; .[0][:32]) as $sum | by_user($passwords; .[0]; .[1]) as $password
+  | [$request.accounts[]? | select(.drop | not) | .role = "backlot:account:\(.username)"
+    | .rights = rights | .had = ($has[.role].perm // []) | .twins = [.username + ("_a", "_b")]
+  ] as $accounts
+  | [$accounts[] | {username, role, user: (.twins - $strangers)[]} | select($sum[.user])
+    | .note = "backlot:password:\(.user):\($sum[.user])" | .isNoted = ([.note] - $notes == [])
+    | .isThere = (.isNoted and $has[.user] != null)
+    | .roles = [select(.isThere) | $has[.user].roles[]?]] as $logins
+  # Of a password that 3.5 sets, members with 3.4 would get an empty one.
+  | ($version[0] | (.etcdcluster[:4] == "3.4." and .etcdserver[:4] != "3.4.")) as $isMixed
+  | [
+    (($made - [$logins[] | select(.isThere).user])[] | ["user/delete", {name: .}]),
+    ($logins[] | {name: .user, role: (.roles - [.role])[]} | ["user/revoke", .]),
+    (($notes + $held - [$logins[].note, $accounts[].role])[] | ["role/delete", {role: .}]),
+    # To read stays where to write is added.
+    ($accounts[] | {role} + (.had - .rights - (.rights | map(del(.permType))) | map(del(.permType))
+      | unique[]) | ["role/revoke", .]),
+    ($accounts[] | (select($has[.role] | not) | ["role/add", {name: .role}]),
+      ({name: .role, perm: (.rights - .had)[]} | ["role/grant", .])),
+    ($logins[] | select(.isThere or ($isMixed | not))
+      | (select(.isNoted | not) | ["role/add", {name: .note}]),
+      (select(.isThere | not) | ["user/add", {name: .user, password: $password[.user]}]),
+      (select([.role] - .roles != []) | ["user/grant", {user, role}]))
+  ] as $steps
+  | "backlot:view:\($request.cluster.uid):" as $own
+  | ([$views[] | select(startswith($own)) | ltrimstr($own) | tonumber] | max // 0) as $newest
+  | ($request.params.generation // $newest) as $view | ["\($own)\($view)"] as $claim
+  | {
+    isStale: ($view < $newest),
+    steps: ([select($steps != []) | (($claim - $views)[] | ["role/add", {name: .}]),
+      (($views - $claim)[] | ["role/delete", {role: .}])] + $steps),
+    refused: ([
+      ($logins[] | select($isMixed and (.isThere | not))
+        | {(.username): "etcd takes no new password until all members have the new version"}),
+      ($accounts[] | {(.username): (
+        (.grants[]? | select(is_pattern | not) | "keys \(.name): etcd knows * only at the end"),
+        ((.twins - (.twins - $strangers))[]
+          | "etcd has a user \(.) that is no account's: choose another name"))})
+    ] | add // {})
+  };
+if $for == "questions" then questions else plan end
