@@ -47,10 +47,11 @@ def plan:
       (select([.role] - .roles != []) | ["user/grant", {user, role}]))
   ] as $steps
   | "backlot:view:\($request.cluster.uid):" as $own
-  | ([$views[] | select(startswith($own)) | ltrimstr($own) | tonumber] | max // 0) as $newest
-  | ($request.params.generation // $newest) as $view | ["\($own)\($view)"] as $claim
+  # As texts: jq would round these numbers.
+  | ([$views[] | select(startswith($own)) | ltrimstr($own)] | max_by([length, .]) // "0") as $newest
+  | ($ENV.DB_PARAM_GENERATION // $newest) as $view | ["\($own)\($view)"] as $claim
   | {
-    isStale: ($view < $newest),
+    isStale: ([$view, $newest] | map([length, .]) | .[0] < .[1]),
     steps: ([select($steps != []) | (($claim - $views)[] | ["role/add", {name: .}]),
       (($views - $claim)[] | ["role/delete", {role: .}])] + $steps),
     refused: ([
