@@ -1,4 +1,4 @@
-standard: "0.7"
+standard: "0.8"
 engine: mongodb
 version: 8.0.23
 components:
@@ -9,7 +9,14 @@ membership: {change: one, start: serial, quorum: true, ids: {min: 1, max: 255}}
 ports:
   - {name: mongodb, port: 27017, purpose: client}
   - {name: metrics, port: 9216, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Queries, metric: mongodb_ss_opcounters_query, rate: true}
+    - {title: Inserts, metric: mongodb_ss_opcounters_insert, rate: true}
+    - {title: Updates, metric: mongodb_ss_opcounters_update, rate: true}
+    - {title: Connections, metric: mongodb_ss_connections_current}
+    - {title: Cache, metric: mongodb_ss_wiredTiger_cache_bytes_currently_in_the_cache, unit: bytes}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: system}, {name: peer, generate: {length: 128}}]
 discovery: {by: name}
@@ -21,6 +28,18 @@ binding:
   database: admin
   uri: "mongodb://{username}:{password}@{hosts}/?authSource=admin&authMechanism=SCRAM-SHA-256\
     &w=majority"
+tls: # A driver takes the path of the binding's ca.crt as tlsCAFile.
+  port: mongodb
+  uri: "mongodb://{username}:{password}@{hosts}/?authSource=admin&authMechanism=SCRAM-SHA-256\
+    &w=majority&tls=true"
+  # A running server cannot begin with TLS, and goes back to no earlier mode.
+  restarts: [Allowed, Preferred, Required]
+accounts:
+  overlap: twinUser
+  reserved: [app, backlot]
+  grants:
+    - {kind: database, access: [Read, Write, Own], workload: workload,
+       description: "All its collections. Write changes documents; Own also indexes, and drops"}
 startup: {maxSeconds: 3600}
 poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001, scratch: [/tmp]}

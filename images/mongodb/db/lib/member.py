@@ -17,6 +17,7 @@ HELLO = (
     b"\x10hello\0\x01\0\0\0\x02$db\0\x06\0\0\0admin\0\0"
 )
 SIZES = {1: 8, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8}  # of BSON's types, in bytes
+MODES = {"Allowed": "allowTLS", "Preferred": "preferTLS", "Required": "requireTLS"}
 
 
 def decode(stream):
@@ -36,16 +37,41 @@ def decode(stream):
     return document
 
 
-def hello(host="127.0.0.1"):
+def dial(host):
     # As bytes: for a text Python loads its rules of international names, which are dear for a poll.
     family, *_, address = getaddrinfo(host.encode(), 27017, 0, SOCK_STREAM)[0]
     connection = socket(family)
     connection.settimeout(3)
     connection.connect(address)
-    connection.send(HELLO)
+    return connection
+
+
+def encrypt(connection):
+    """Without a look at the certificate: nothing secret is sent. `ssl` is too dear for a poll."""
+    from _ssl import CERT_NONE, PROTOCOL_TLS_CLIENT, _SSLContext
+
+    context = _SSLContext(PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, CERT_NONE
+    stream = context._wrap_socket(connection, False)
+    stream.do_handshake()
+    return stream
+
+
+def certificate():
+    connection = dial("127.0.0.1")  # a stream does not keep it open
+    return encrypt(connection).getpeercert(True)
+
+
+def hello(host="127.0.0.1"):
+    connection = dial(host)
+    send, receive = connection.send, connection.recv
+    if env["DB_TLS"] in ("Preferred", "Required"):
+        stream = encrypt(connection)
+        send, receive = stream.write, stream.read
+    send(HELLO)
     answer = b""
     while len(answer) < 4 or len(answer) < int.from_bytes(answer[:4], "little"):
-        part = connection.recv(65536)
+        part = receive(65536)
         if not part:
             raise ConnectionResetError("the server closes the connection")
         answer += part
@@ -158,10 +184,22 @@ def render():
         "storage.wiredTiger.collectionConfig.blockCompressor": compressor,
         "setParameter": parameters,
     }
+    if mode := MODES.get(env["DB_TLS"]):
+        configuration |= {
+            "net.tls.mode": mode,
+            "net.tls.certificateKeyFile": f"{env['DB_SECRETS']}/tls/server.pem",
+            "net.tls.CAFile": f"{env['DB_SECRETS']}/tls/ca.crt",
+            "net.tls.disabledProtocols": "TLS1_0,TLS1_1",
+            # All log in by a password, members by their key file.
+            "net.tls.allowConnectionsWithoutCertificates": True,
+        }
+        parameters["tlsWithholdClientCertificate"] = True
+        parameters["suppressNoTLSPeerCertificateWarning"] = True
     files = [
         {"path": "/run/db/mongod.conf", "content": dump(configuration)},  # JSON is YAML
-        {"path": "/run/db/metrics", "content": "mongodb://backlot:${secret:system}@127.0.0.1"},
+        {"path": "/run/db/metrics", "content": "${secret:system}"},
         {"path": "/run/db/keyfile", "content": "${secret:peer}"},
     ]
     from_backup = dump(env["DB_VOLUME_RESTORED"] == env["DB_FOUNDING"] == "true")
-    done(output={"argv": ["/db/lib/start"], "env": {"FROM_BACKUP": from_backup}, "files": files})
+    variables = {"FROM_BACKUP": from_backup, "STAGE": env["DB_TLS"]}
+    done(output={"argv": ["/db/lib/start"], "env": variables, "files": files})
