@@ -41,7 +41,7 @@ accounts:
     - {kind: database, access: [Read, Write, Own], workload: workload,
        description: "All its collections. Write changes documents; Own also indexes, and drops"}
 startup: {maxSeconds: 3600}
-poll: {seconds: 10} # more often would take over 1 % of a slow core
+poll: {seconds: 15} # with TLS, more often would take over 1 % of a slow core
 security: {uid: 10001, scratch: [/tmp]}
 backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]

@@ -37,10 +37,14 @@ def decode(stream):
     return document
 
 
+class Socket(socket):
+    """One that TLS can refer to."""
+
+
 def dial(host):
     # As bytes: for a text Python loads its rules of international names, which are dear for a poll.
     family, *_, address = getaddrinfo(host.encode(), 27017, 0, SOCK_STREAM)[0]
-    connection = socket(family)
+    connection = Socket(family)
     connection.settimeout(3)
     connection.connect(address)
     return connection
