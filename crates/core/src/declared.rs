@@ -212,8 +212,8 @@ impl Facts<'_> {
             ("name", json!(object.engine_name())),
             ("config", json!(config)),
             ("id", json!(self.applied().map(|it| &it.id))),
-            // Answers are kept for a moment, by their question.
-            ("digest", json!(self.digest())),
+            // Answers are kept for a moment, by their question; after an edit none will do.
+            ("version", json!(object.resource_version())),
         ];
         let request = Request {
             id: None,
