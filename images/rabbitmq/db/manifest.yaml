@@ -1,4 +1,4 @@
-standard: "0.3"
+standard: "0.8"
 engine: rabbitmq
 version: 3.10.8
 components:
@@ -9,11 +9,19 @@ durability: [{level: Quorum, confirms: flushed}]
 membership: {quorum: true}
 ports:
   - {name: amqp, port: 5672, purpose: client}
-  - {name: management, port: 15672, purpose: admin}
+  - {name: amqps, port: 5671, purpose: client}
+  - {name: management, port: 15671, purpose: admin} # and 15672 while clear text is taken
   - {name: metrics, port: 15692, purpose: metrics}
   - {name: epmd, port: 4369, purpose: peer}
   - {name: distribution, port: 25672, purpose: peer}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Published, metric: rabbitmq_global_messages_received_total, rate: true}
+    - {title: Messages that wait, metric: rabbitmq_queue_messages_ready}
+    - {title: Unacknowledged, metric: rabbitmq_queue_messages_unacked}
+    - {title: Connections, metric: rabbitmq_connections}
+    - {title: Memory, metric: rabbitmq_process_resident_memory_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: cookie}]
 binding:
@@ -24,6 +32,21 @@ binding:
   database: /
   uri: "amqp://{username}:{password}@{host}:{port}/%2F"
   extra: {hosts: "{hosts}"}
+tls:
+  port: amqps
+  uri: "amqps://{username}:{password}@{host}:{port}/%2F"
+  # To replace a link between two members that run would be a partition.
+  restarts: [Preferred]
+accounts:
+  overlap: native
+  reserved: [admin, app, guest]
+  grants:
+    - {kind: exchanges, access: [Read, Write, Own], patterns: true, workload: workload,
+       description: "In /, such as shop.*. Read binds from them, Write publishes, Own declares"}
+    - {kind: queues, access: [Read, Write, Own], patterns: true, workload: workload,
+       description: "In /, such as shop.*. Read consumes and purges, Write binds, Own declares"}
+    - {kind: database, access: [Read, Write, Own],
+       description: Another virtual host with all its exchanges and queues. Own makes it}
 # Waiting for the other members is a start that goes on.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}]}

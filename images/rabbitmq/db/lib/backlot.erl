@@ -4,12 +4,15 @@
 %% Invariant: the broker runs only on a volume with the file `member`, which `found` and `join`
 %% write last. Without it the machine waits, so that no start makes a second cluster.
 -module(backlot).
--export([boot/0, verb/4, knows/1, drop/2, fail/3, later/1, name/1]).
+-export([boot/0, verb/4, knows/1, inquire/1, is_member/0, drop/2, fail/3, later/1, name/1]).
 -define(DIR, "/data/rabbitmq/").
 -define(RESTORED, "/data/restored").
 -define(REPLICAS, 3).
 
 boot() ->
+    {ok, _} = application:ensure_all_started(ssl),
+    backlot_tls:take(backlot_tls:stage()),
+    backlot_accounts:boot("/run/db/accounts"),
     {ok, _} = application:ensure_all_started(rabbitmq_prelaunch),
     is_member() andalso rabbit:boot().
 
@@ -108,6 +111,12 @@ knows(Node) ->
         true -> lists:member(Node, rabbit_mnesia:cluster_nodes(all));
         false -> unknown
     end.
+%% For `prepare`, in a machine of its own: ends with 23 if the first that can tell lacks the node.
+inquire([Node | Others]) ->
+    Ask = fun(_, Said) when is_boolean(Said) -> Said;
+             (Other, _) -> rpc:call(Other, ?MODULE, knows, [Node], 3000)
+          end,
+    halt(case lists:foldl(Ask, unknown, Others) of false -> 23; _ -> 0 end).
 
 %% A peer that serves, and whether the cluster has this member.
 ask(Request) ->
@@ -195,10 +204,14 @@ handle('can-disrupt', Request = #{<<"params">> := #{<<"members">> := Wanted}}) -
     {0, #{output => #{allowed => Allowed}, blockers => lists:sublist(Blockers, 10)}};
 handle('pre-stop', Request) ->
     IsDrained = rabbit:is_running() andalso maps:get(<<"reason">>, Request) =/= <<"stopAll">>,
-    IsDrained andalso rabbit_maintenance:drain(),  % until the next start
+    IsDrained andalso begin  % until the next start
+        rabbit_maintenance:suspend_all_client_listeners(),
+        timer:sleep(1000),  % for those who came for one message
+        rabbit_maintenance:drain()
+    end,
     done(IsDrained);
 % Also for a broker that starts later in this machine.
-handle(reconfigure, #{scratch := Scratch}) ->
+handle(reconfigure, Request = #{scratch := Scratch}) ->
     {ok, Wanted} = file:consult(Scratch ++ "/live"),
     Changed = [Key || {Key, Value} <- Wanted, application:get_env(rabbit, Key) =/= {ok, Value}],
     [application:set_env(rabbit, Key, Value, [{persistent, true}]) || {Key, Value} <- Wanted],
@@ -208,7 +221,13 @@ handle(reconfigure, #{scratch := Scratch}) ->
         rabbit_disk_monitor:set_disk_free_limit(Disk)
     end,
     Values = maps:from_list([{Key, text(io_lib:format("~0p", [Value]))} || {Key, Value} <- Wanted]),
-    done(Changed =/= [], #{values => Values});
+    Stage = binary_to_atom(maps:get(<<"tls">>, Request, <<"Disabled">>)),
+    IsOther = backlot_tls:take(Stage),
+    Served = [{certificate, backlot_tls:certificate()} || Stage =/= 'Disabled'],
+    done(IsOther orelse Changed =/= [], maps:from_list([{values, Values} | Served]));
+handle(account, #{scratch := Scratch}) ->
+    {IsChanged, Refused} = backlot_accounts:keep(Scratch ++ "/accounts"),
+    done(IsChanged, #{refused => Refused});
 handle(role, _) ->
     IsWritable = is_member() andalso rabbit:is_running() andalso rabbit_alarm:get_alarms() =:= [],
     done(false, #{role => peer, writable => IsWritable});
@@ -236,8 +255,12 @@ waiting() ->
 %% The first problem is the verdict.
 health() ->
     % One whose files could not be written is stopped for good, and the broker goes on without it.
-    Stopped = [Name || Name <- rabbit_vhost:list_names(),
-                       not rabbit_vhost_sup_sup:is_vhost_alive(Name)],
+    % One that is just being made runs a moment later.
+    Dead = fun(Names) -> [It || It <- Names, not rabbit_vhost_sup_sup:is_vhost_alive(It)] end,
+    Stopped = case Dead(rabbit_vhost:list_names()) of
+        [] -> [];
+        Names -> timer:sleep(1500), Dead(Names)
+    end,
     Missing = rabbit_mnesia:cluster_nodes(all) -- rabbit_mnesia:cluster_nodes(running),
     Voting = ets:select_count(ra_state, [{{'_', S}, [], [true]} || S <- [candidate, pre_vote]]),
     Alarms = lists:usort([Kind || {{resource_limit, Kind, _}, _} <- rabbit_alarm:get_alarms()]),

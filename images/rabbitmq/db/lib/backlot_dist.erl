@@ -1,0 +1,77 @@
+%% Erlang's distribution (-proto_dist backlot), with TLS and clear text on one port: the first byte
+%% tells which of Erlang's own two modules gets a connection.
+%%
+%% Invariant: with Required only verbs of this member, from 127.0.0.1, come in without TLS. A link
+%% cannot be replaced without a partition, so what a member speaks changes only at a start.
+-module(backlot_dist).
+-export([childspecs/0, listen/2, accept/1, accept_connection/5, setup/5, close/1, select/1,
+         address/0, options/1, speaks_tls/0, refresh/0]).
+
+childspecs() -> inet_tls_dist:childspecs().
+listen(Name, Host) -> inet_tcp_dist:listen(Name, Host).
+close(Socket) -> inet_tcp_dist:close(Socket).
+select(Node) -> inet_tcp_dist:select(Node).
+address() -> inet_tcp_dist:address().
+
+speaks_tls() -> lists:member(backlot_tls:stage(), ['Preferred', 'Required']).
+setup(Node, Type, Self, Names, Time) ->
+    Module = case speaks_tls() of true -> inet_tls_dist; false -> inet_tcp_dist end,
+    Module:setup(Node, Type, Self, Names, Time).
+
+accept(Listener) ->
+    Kernel = self(),
+    spawn_opt(fun() -> accept(Listener, Kernel) end, [link, {priority, max}]).
+accept(Listener, Kernel) ->
+    Socket = case inet_tcp:accept(Listener) of {ok, New} -> New; Error -> exit(Error) end,
+    Greeter = spawn(fun() -> receive go -> catch greet(Socket, Kernel) end end),
+    inet_tcp:controlling_process(Socket, Greeter) =:= ok orelse inet_tcp:close(Socket),
+    Greeter ! go,
+    accept(Listener, Kernel).
+
+%% An exception closes the socket.
+greet(Socket, Kernel) ->
+    ok = inet:setopts(Socket, [{packet, raw}, {nodelay, true}]),
+    {ok, First} = gen_tcp:recv(Socket, 2, net_kernel:connecttime()),  % a whole length
+    ok = gen_tcp:unrecv(Socket, First),
+    case First of
+        [22, _] ->
+            true = backlot_tls:stage() =/= 'Disabled',
+            Options = [{erl_dist, true}, {active, false}, {packet, 4} | options(server)],
+            {ok, Tls} = ssl:handshake(Socket, Options, net_kernel:connecttime()),
+            {sslsocket, _, [_, Sender | _]} = Tls,
+            hand_over(Kernel, Sender, fun(Pid) -> ssl:controlling_process(Tls, Pid) end);
+        _ ->
+            false = is_barred(Socket),
+            ok = inet:setopts(Socket, [{packet, 2}]),
+            hand_over(Kernel, Socket, fun(Pid) -> inet_tcp:controlling_process(Socket, Pid) end)
+    end.
+hand_over(Kernel, Link, Give) ->
+    Kernel ! {accept, self(), Link, inet, tcp},
+    receive {Kernel, controller, Pid} -> ok = Give(Pid), Pid ! {self(), controller}
+    after net_kernel:connecttime() -> ok
+    end.
+accept_connection(Greeter, Link, Self, Allowed, Time) ->
+    Module = case is_port(Link) of true -> inet_tcp_dist; false -> inet_tls_dist end,
+    Module:accept_connection(Greeter, Link, Self, Allowed, Time).
+
+is_barred(Socket) ->
+    backlot_tls:stage() =:= 'Required' andalso case inet:peername(Socket) of
+        {ok, {{127, 0, 0, 1}, _}} -> false;
+        _ -> true
+    end.
+
+%% Also for the replicas of streams. Both ends show `peer.pem`, which signs itself.
+options(server) -> [{fail_if_no_peer_cert, true} | options(client)];
+options(client) ->
+    [{certfile, backlot_tls:file("peer.pem")}, {versions, ['tlsv1.2']}, {reuse_sessions, false},
+     {verify, verify_peer}, {verify_fun, {fun verify/3, []}}].
+verify(Shown, {bad_cert, selfsigned_peer} = Reason, State) ->
+    Known = [public_key:pkix_decode_cert(Der, otp) || Der <- backlot_tls:certificates("ca.crt")],
+    case lists:member(Shown, Known) of true -> {valid, State}; false -> {fail, Reason} end;
+verify(_, _, _) -> {fail, {bad_cert, unknown_ca}}.
+
+%% After another stage or other files. ssl:clear_pem_cache leaves this cache out.
+refresh() ->
+    gen_server:call(ssl_pem_cache:name(dist), {unconditionally_clear_pem_cache, self()}),
+    [erlang:disconnect_node(Node)
+     || {Node, Link} <- erlang:system_info(dist_ctrl), is_port(Link), is_barred(Link)].
