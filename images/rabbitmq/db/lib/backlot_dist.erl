@@ -63,7 +63,8 @@ is_barred(Socket) ->
 %% Also for the replicas of streams. Both ends show `peer.pem`, which signs itself.
 options(server) -> [{fail_if_no_peer_cert, true} | options(client)];
 options(client) ->
-    [{certfile, backlot_tls:file("peer.pem")}, {versions, ['tlsv1.2']}, {reuse_sessions, false},
+    Pem = backlot_tls:file("peer.pem"),
+    [{certfile, Pem}, {keyfile, Pem}, {versions, ['tlsv1.2']}, {reuse_sessions, false},
      {verify, verify_peer}, {verify_fun, {fun verify/3, []}}].
 verify(Shown, {bad_cert, selfsigned_peer} = Reason, State) ->
     Known = [public_key:pkix_decode_cert(Der, otp) || Der <- backlot_tls:certificates("ca.crt")],
