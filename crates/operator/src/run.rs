@@ -371,7 +371,7 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     let lent = move |to: Key| {
         all.borrowers(&to)
             .iter()
-            .for_each(|key| queue.touch_paced(key))
+            .for_each(|key| queue.touch_paced(key));
     };
     let declared = touching(&[&queues.declared]);
     watch_kind(client, scope, Config::default(), &caches.declared, declared);

@@ -63,7 +63,7 @@ fn by_edits(store: &Store) -> Result<Vec<Trial>> {
         let folder = folder?;
         let text = fs::read_to_string(folder.path().join("test/broken")).unwrap_or_default();
         let base = &*folder.file_name().display().to_string().leak();
-        for line in text.leak().lines() {
+        for line in text.replace("\\\n", "").leak().lines() {
             let [rule, check, script] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 bail!("test/broken of {base}: `{line}` is not RULE CHECK SCRIPT");
             };
