@@ -224,7 +224,7 @@ impl Kit {
         Ok(self.binding()?.remove("password").unwrap_or_default())
     }
 
-    /// Values of all generated secrets.
+    /// Values of all generated secrets, and passwords that accounts have had.
     pub fn secret_values(&self) -> Vec<(String, String)> {
         let secrets: Vec<Secret> = self.world.server.list(NAMESPACE);
         let entries = secrets
@@ -232,7 +232,10 @@ impl Kit {
             .flat_map(|secret| secret.data.unwrap_or_default());
         entries
             .filter_map(|(key, value)| {
-                let name = key.strip_prefix("secret.")?.to_owned();
+                let name = key
+                    .strip_prefix("secret.")
+                    .filter(|it| *it != "accounts.json")?
+                    .to_owned();
                 // Of the key for TLS a line that is in no other key.
                 let record: Value = serde_json::from_slice(&value.0).unwrap_or_default();
                 let line = record["server"]["key"]
@@ -244,6 +247,11 @@ impl Kit {
                         .or(String::from_utf8(value.0).ok())?,
                 ))
             })
+            .chain(
+                self.passwords
+                    .iter()
+                    .map(|it| ("of an account".to_owned(), it.clone())),
+            )
             .collect()
     }
 }

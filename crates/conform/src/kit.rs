@@ -57,6 +57,8 @@ pub struct Kit {
     pub patience: Duration,
     /// Records that were acknowledged and must be there.
     pub records: u32,
+    /// Passwords that accounts have had.
+    pub passwords: Vec<String>,
     /// What could not be set up with a new Database.
     pub broken_stage: Option<Stage>,
     /// Identity of the run, for names and labels.
@@ -80,6 +82,7 @@ impl Kit {
             image: image.to_owned(),
             patience,
             records: 0,
+            passwords: vec![],
             broken_stage: None,
             run: run.to_owned(),
         }

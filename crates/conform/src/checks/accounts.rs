@@ -152,5 +152,7 @@ pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;
     user.can(&user.ready("can connect")?, "write")?;
     user.is_locked_out(&old, "the old password")?;
-    user.delete()
+    user.delete()?;
+    kit.passwords.extend([old.password, new.password]);
+    Ok(())
 }

@@ -5,7 +5,8 @@ select coalesce(min(format('the database %s belongs to %s', datname, datdba::reg
 \ir ../accounts/refuse.sql
 select format('create database %I owner app template template0 connection limit %s', :'database',
     coalesce(nullif(:'limit', '')::int, -1))
-  where :'act' in ('create', 'apply') and :'database' not in (select datname from pg_database) \gexec
+  where :'act' in ('create', 'apply')
+  and :'database' not in (select datname from pg_database) \gexec
 select format('revoke all on database %I from public', datname)
   from pg_database where :'act' in ('create', 'apply') and datname = :'database' and datacl is null
   and datconnlimit <> -2 \gexec
