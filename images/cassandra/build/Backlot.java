@@ -20,7 +20,7 @@ import org.apache.cassandra.transport.messages.ResultMessage;
 
 /**
  * Cassandra with a door for the verbs: a socket that only the member's own user can open. A line of
- * JSON names a method, of this class or the server's own for operators, and its arguments.
+ * JSON names a method, of our classes or the server's own for operators, and its arguments.
  */
 public class Backlot {
   static final ObjectMapper JSON = new ObjectMapper();
@@ -53,7 +53,7 @@ public class Backlot {
     // A rack cannot change, and volumes of 5.0.6 name their own.
     String folder = Files.exists(Path.of("/data/cassandra/rackdc")) ? "/data/cassandra" : "/run/db";
     System.setProperty("cassandra-rackdc.properties", "file://" + folder + "/rackdc");
-    CassandraDaemon.main(args);
+    new Clients.Daemon().activate();
   }
 
   /** What takes long goes on without its caller: the same call later is told how it ended. */
@@ -79,7 +79,7 @@ public class Backlot {
         answer.put("error", "is under way");
       }
       // What was read is old later.
-      boolean isWork = line.matches("\\[\"(repair|task|decommission|removeNode)\".*");
+      boolean isWork = line.matches("\\[\"(repair|task|decommission|removeNode|make\\w+)\".*");
       if (call.isDone() || !isWork) CALLS.remove(line, call);
       Channels.newOutputStream(caller).write(JSON.writeValueAsBytes(answer));
     }
@@ -112,7 +112,8 @@ public class Backlot {
   static Object call(String line) throws Exception {
     Object[] words = JSON.readValue(line, Object[].class);
     if (isLoading()) return null;
-    for (Object target : List.of(new Backlot(), StorageService.instance, StorageProxy.instance))
+    for (Object target : List.of(new Backlot(), new Clients(), new Accounts(),
+        StorageService.instance, StorageProxy.instance))
       for (var method : target.getClass().getMethods())
         if (method.getName().equals(words[0]) && method.getParameterCount() == words.length - 1) {
           var arguments = new Object[words.length - 1];

@@ -66,9 +66,12 @@ class Restore {
   }
 
   void begin() throws Exception {
+    var kept = Accounts.madeKeyspaces(); // a restore in place has its accounts from the start
+    kept.add("app");
     if (Schema.instance.getKeyspaceMetadata(KEYSPACE) == null) {
       var app = Schema.instance.getKeyspaceMetadata("app");
-      if (Backup.keyspaces().size() > 1 || app.tables.size() > 0 || app.types.iterator().hasNext()
+      if (Backup.keyspaces().stream().anyMatch(it -> !kept.contains(it.name)
+              || it.tables.size() > 0 || it.types.iterator().hasNext())
           || query("SELECT role FROM system_auth.roles").size() > Backup.ROLES.size())
         throw new Backlot.Refusal(23, "the ring has keyspaces, tables or roles of no restore");
       query(KeyspaceMetadata.create(KEYSPACE, app.params).toCqlString(false, true));
@@ -81,7 +84,7 @@ class Restore {
       for (var it : keyspace.tables) drop("TABLE " + it);
       for (var type : Lists.reverse(keyspace.types.sortedStream().toList()))
         run("DROP TYPE " + type.getCqlTypeName());
-      if (!keyspace.name.equals("app"))
+      if (!kept.contains(keyspace.name))
         run("DROP KEYSPACE " + ColumnIdentifier.maybeQuote(keyspace.name));
     }
     Backup.awaitSchema(true);
@@ -89,6 +92,7 @@ class Restore {
       var rights = Schema.instance.getTableMetadata("system_auth", name);
       String key = rights.partitionKeyColumns().get(0).name.toString();
       for (var row : run("SELECT DISTINCT " + key + " FROM " + rights)) {
+        if (name.equals("role_permissions") && row.getString(key).equals(Accounts.MAKER)) continue;
         boolean isOwn = name.equals("roles") && Backup.ROLES.contains(row.getString(key));
         String delete = isOwn ? "DELETE member_of FROM " : "DELETE FROM ";
         run(delete + rights + " WHERE " + key + " = ?", row.getBytes(key));

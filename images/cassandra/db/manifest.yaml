@@ -1,4 +1,4 @@
-standard: "0.7"
+standard: "0.8"
 engine: cassandra
 version: 5.0.9
 components:
@@ -14,7 +14,14 @@ ports:
   - {name: client, port: 9042, purpose: client}
   - {name: peer, port: 7000, purpose: peer}
   - {name: metrics, port: 9404, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Reads, metric: cassandra_reads_total, rate: true}
+    - {title: Writes, metric: cassandra_writes_total, rate: true}
+    - {title: Connections, metric: cassandra_connections}
+    - {title: Data on disk, metric: cassandra_stored_bytes, unit: bytes}
+    - {title: Compactions that wait, metric: cassandra_pending_compactions}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: peer}]
 discovery: {by: address}
@@ -26,6 +33,18 @@ binding:
   database: app
   uri: "cassandra://{username}:{password}@{hosts}/{database}"
   extra: {contact-points: "{hostnames}", local-datacenter: dc1, consistency: LOCAL_QUORUM}
+tls:
+  port: client
+  uri: "cassandra://{username}:{password}@{hosts}/{database}?ssl=true"
+  extra: {ssl: "true"}
+accounts:
+  overlap: native
+  reserved: [admin, anonymous, app, cassandra, system]
+  grants:
+    - {kind: database, access: [Read, Write, Own], workload: app,
+       description: "All tables of a keyspace. Own makes it, and may make, alter and drop tables"}
+    - {kind: tables, access: [Read, Write], patterns: true,
+       description: "A table, or all that begin alike: shop.cart_*. Without a keyspace, of app"}
 # The log is read again after a crash.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 120}], okExitCodes: [143]}

@@ -20,6 +20,13 @@ server_encryption_options:
   ssl_context_factory: {class_name: org.apache.cassandra.security.PEMBasedSslContextFactory}
   keystore: /run/db/peer.pem
   truststore: /run/db/peer.pem
+client_encryption_options:
+  enabled: %(enabled)s
+  optional: %(optional)s
+  ssl_context_factory: {class_name: org.apache.cassandra.security.PEMBasedSslContextFactory}
+  keystore: %(tls)s/server.pem
+# Cassandra does not keep a table from taking the id of one of its own. The superuser may choose.
+table_properties_disallowed: [id]
 disk_failure_policy: die
 commit_failure_policy: die
 commitlog_sync_period: %(period)s

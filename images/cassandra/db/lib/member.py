@@ -38,7 +38,7 @@ def knock(*words):
     door = socket(AF_UNIX)
     door.settimeout(int(env["DB_DEADLINE_SECONDS"]) * 0.8)
     door.connect("/run/db/backlot")
-    door.send(dumps(words).encode() + b"\n")
+    door.sendall(dumps(words).encode() + b"\n")
     return door
 
 
@@ -82,13 +82,14 @@ def settled():
 def told():
     """The hosts of the ring as another member tells them; none when nobody answers."""
     sys.path.append("/usr/lib/python3/dist-packages")
+    import tls
     from cassandra.auth import PlainTextAuthProvider
     from cassandra.cluster import Cluster
 
     names, login = [it["name"] for it in peers[:5]], PlainTextAuthProvider("admin", secret("admin"))
     options = {"protocol_version": 4, "connect_timeout": 4, "schema_metadata_enabled": False}
     try:
-        with Cluster(names, auth_provider=login, **options) as client:
+        with Cluster(names, auth_provider=login, ssl_context=tls.to_members(), **options) as client:
             rows = client.connect().execute("SELECT * FROM system_views.gossip_info")
             gone = ("LEFT", "remov")
             there = [it for it in rows if not (it.status_with_port or "").startswith(gone)]
@@ -158,6 +159,9 @@ def prepare():
 
 
 def render():
+    import accounts
+    import tls
+
     given = {}
     for key, _, kind, *value in table("DB_SETTINGS"):
         unit = "MiB/s" if "throughput" in key else {"duration": "ms", "bytes": "KiB"}.get(kind, "")
@@ -192,6 +196,9 @@ def render():
         "cache": min(512, max(24, heap // 8)),
         "period": "10s" if given["commitlog_sync"] == "periodic" else "0ms",
         "audit": given.pop("audit_logging"),
+        "enabled": dumps(tls.ENABLED),
+        "optional": dumps(tls.OPTIONAL),
+        "tls": tls.FOLDER,
     }
     with open("/db/lib/cassandra.yaml", encoding="utf-8") as file:
         content = file.read() % values + "".join(f"{key}: {it}\n" for key, it in given.items())
@@ -199,6 +206,7 @@ def render():
     files = [{"path": "/run/db/cassandra.yaml", "content": content}]
     rack = env["DB_SELF_ZONE"] or "rack1"
     files += [{"path": "/run/db/rackdc", "content": f"dc=dc1\nrack={rack}\n"}]
+    files += [{"path": accounts.FILE, "content": dumps(accounts.wanted()[0])}]
     done(output={"argv": argv, "env": {"MALLOC_ARENA_MAX": "2"}, "files": files})
 
 
@@ -224,17 +232,18 @@ def settle(hosts, size):
     comes when the last one is filled, one ends when the others have all: so every majority of them
     holds every write that a majority has acknowledged."""
     wanted, is_left, altered = min(3, size), size < len(hosts), []
+    made = ask("madeKeyspaces")  # for accounts
     for name, now in copies().items():
-        if name not in OWN or is_left and now <= wanted:
+        if name not in (*OWN, *made) or is_left and now <= wanted:
             continue
         query = "SELECT JSON writetime(durable_writes) AS at FROM system_schema.keyspaces"
         at = cql(f"{query} WHERE keyspace_name = '{name}'")[0]["at"] // 1000
         since = BEGUN if is_left else str(at)
         # Of the others' records nothing is missed.
-        if now > 1 and name in ("app", "system_auth") and not is_repaired(name, since):
+        if now > 1 and name in ("app", "system_auth", *made) and not is_repaired(name, since):
             ask("repair", name, False, since)
         if now != wanted:
-            cql(f"ALTER KEYSPACE {name} WITH {COPIES % min(now + 1, wanted)}")
+            cql(f'ALTER KEYSPACE "{name}" WITH {COPIES % min(now + 1, wanted)}')
             altered.append(name)
     if altered and wanted > 1:
         go_on(f"other copies of {', '.join(altered)}")
@@ -342,7 +351,8 @@ def leave():
         refuse((SELF, "it is the last member", "delete the Database instead"))
     if not all(hosts.values()):
         refuse((SELF, "another member is down", "bring it back, or have it forgotten, first"))
-    wide = [name for name, now in copies().items() if now > left and name not in OWN]
+    own = (*OWN, *ask("madeKeyspaces"))
+    wide = [name for name, now in copies().items() if now > left and name not in own]
     if wide:
         why = f"it wants more copies than the {left} members that would remain"
         refuse(*((f"keyspace {it}", why, "lower them with ALTER KEYSPACE") for it in wide))
@@ -404,10 +414,66 @@ def maintain():
     done(True)
 
 
+def encrypt():
+    """Whether the server had to take the stage or the file, and the certificate that it serves."""
+    import tls
+
+    changed = ask("takeStage", tls.ENABLED, tls.OPTIONAL)
+    if not tls.ENABLED:
+        return changed, None
+    given = tls.given()
+    if not ask("isNativeTransportRunning"):  # while it joins; the first client has the file read
+        ask("takeCertificate")
+    elif tls.served() != given:
+        ask("takeCertificate")
+        if tls.served() != given:
+            later("the port for clients does not show the certificate yet, or has no room", 1)
+        changed = True
+    return changed, given
+
+
 def reconfigure():
-    changed, values = False, {}
+    (changed, certificate), values = encrypt(), {}
     for key, wanted in settings("live").items():
         changed |= ask(f"get{LIVE[key]}") != wanted
         ask(f"set{LIVE[key]}", wanted)
         values[key] = str(ask(f"get{LIVE[key]}"))
-    done(changed, {"values": values})
+    done(changed, {"values": values, "certificate": certificate})
+
+
+def provide(owners):
+    """Makes the keyspaces that are not there. Answers them, and by account why it lacks one."""
+    missing, error, end = sorted(owners.keys() - copies().keys()), "is under way", time() + 20
+    while missing and error == "is under way" and time() < end:
+        error = reply("makeKeyspaces", missing).get("error")
+    why = error or "it was dropped meanwhile"
+    lacking = owners.keys() - copies().keys()
+    return missing, {
+        name: f"keyspace {it} is not made yet ({why}); that needs a majority of the members"
+        for it in lacking
+        for name in owners[it]
+    }
+
+
+def account():
+    """Each member keeps its own, so one with an old view takes nothing from the others."""
+    import accounts
+
+    wanted, refused = accounts.wanted()
+    with open(f"{accounts.FILE}.new", "w", encoding="utf-8") as file:
+        file.write(dumps(wanted))
+    os.replace(file.name, accounts.FILE)
+    changed = ask("takeAccounts")
+    if not wanted or not ask("isNativeTransportRunning"):  # it is called again when that changes
+        done(changed, {"refused": refused})
+    # Accounts work without the ring; that it cannot tell its roles holds none up.
+    roles = reply("cql", "", "SELECT JSON role FROM system_auth.roles").get("value", [])
+    for name in wanted.keys() & {loads(it)["role"] for it in roles}:
+        refused[name] = f"Cassandra has a role {name} that is no account's: choose another name"
+    owners = {}
+    for name in wanted.keys() - refused.keys():
+        for grant in wanted[name]["grants"]:
+            if grant["access"] == "Own":
+                owners.setdefault(grant["on"], []).append(name)
+    made, lacking = provide(owners)
+    done(changed or made, {"refused": refused | lacking})
