@@ -22,7 +22,7 @@ from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
-from member import Busy, Refused
+from member import PORT, Busy, Refused
 from sdk import done, env, fail, later, pending, run, secret
 
 IS_OPENSEARCH = os.path.isdir("/opt/opensearch")
@@ -47,7 +47,7 @@ def exchange(method, path, body=None, ignored=None, limit=None):
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
     body = json.dumps(body) if isinstance(body, dict) else body
     try:
-        with closing(HTTPConnection("127.0.0.1", 9200, timeout=240)) as connection:
+        with closing(HTTPConnection("127.0.0.1", PORT, timeout=240)) as connection:
             connection.request(method, path, body, headers)
             answer = connection.getresponse()
             content = answer.read(limit)

@@ -8,6 +8,7 @@ from socket import create_connection
 from sdk import done, env, members, memory, report, secret, settings, table
 
 CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
+PORT = 9200
 
 
 class Refused(Exception):

@@ -1,12 +1,16 @@
 path.data: /data/db
 network.host: 0.0.0.0
-http.port: 9200
+# Clients come through the relay.
+http.bind_host: 127.0.0.1
+http.port: 9201
+http.publish_port: 9200
 transport.port: 9300
 discovery.seed_providers: file
 discovery.initial_state_timeout: 5s
 # A machine that is gone answers nothing, and each of three checks would wait ten seconds.
 cluster.fault_detection.leader_check.timeout: 3s
 cluster.fault_detection.follower_check.timeout: 3s
+resource.reload.interval.high: 1s  # of users and roles
 xpack.security:
   enabled: true
   autoconfiguration.enabled: false
