@@ -1,4 +1,4 @@
-standard: "0.5"
+standard: "0.8"
 engine: opensearch
 version: 2.19.4
 components: [{name: data, minimumMemoryBytes: 671088640, members: {min: 1, default: 3, max: 9}}]
@@ -10,7 +10,13 @@ ports:
   - {name: client, port: 9200, purpose: client}
   - {name: peer, port: 9300, purpose: peer}
   - {name: metrics, port: 9114, purpose: metrics}
-metrics: {port: metrics}
+metrics:
+  port: metrics
+  panels:
+    - {title: Indexed documents, metric: elasticsearch_indices_indexing_index_total, rate: true}
+    - {title: Queries, metric: elasticsearch_indices_search_query_total, rate: true}
+    - {title: Size of indices, metric: elasticsearch_indices_store_size_bytes, unit: bytes}
+    - {title: Java's memory, metric: elasticsearch_jvm_memory_used_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
 secrets: [{name: app}, {name: admin}, {name: metrics}, {name: peer}]
 binding:
@@ -21,6 +27,13 @@ binding:
   uri: "http://{username}:{password}@{host}:{port}"
   extra: {hosts: "{hosts}"}
   shell: [/db/lib/console]
+tls: {port: client, uri: "https://{username}:{password}@{host}:{port}"}
+accounts:
+  overlap: twinUser
+  reserved: [admin, app, metrics]
+  grants:
+    - {kind: indices, access: [Read, Write, Own], patterns: true, workload: workload,
+       description: "An index or alias, or a beginning and *. Own may create and delete them"}
 upgrade:
   ranges:
     - from: "2.11"

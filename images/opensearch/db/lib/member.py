@@ -8,7 +8,7 @@ from socket import create_connection
 from sdk import done, env, members, memory, report, secret, settings, table
 
 CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
-PORT = 9200
+PORT = 9201  # the server's own, on loopback; the relay has 9200
 
 
 class Refused(Exception):
@@ -19,7 +19,18 @@ class Busy(Refused):
     """It has no manager, or too much to do."""
 
 
-def call(path, method="GET", body="", host="127.0.0.1", seconds=4, login=None):
+def dial(host, trusted):
+    """To the own server, or to the relay of a host: with TLS, if there are authorities to trust."""
+    connection = create_connection((host, 9200) if host else ("127.0.0.1", PORT), 2)
+    if not (host and trusted):
+        return connection
+    import ssl
+
+    connection.settimeout(4)
+    return ssl.create_default_context(cadata=trusted).wrap_socket(connection, server_hostname=host)
+
+
+def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=None):
     """The server's answer. An OSError means that there was none. Python's own clients would take
     too long to load for polls."""
     login = login or f"admin:{secret('admin')}"
@@ -27,7 +38,7 @@ def call(path, method="GET", body="", host="127.0.0.1", seconds=4, login=None):
     text = body if isinstance(body, str) else json.dumps(body)
     head = [f"{method} {path} HTTP/1.0", f"Authorization: Basic {token}"]
     head += ["Content-Type: application/json", f"Content-Length: {len(text)}", "", text]
-    with create_connection((host, 9200), 2) as connection:
+    with dial(host, trusted) as connection:
         connection.settimeout(seconds)
         connection.sendall("\r\n".join(head).encode())
         head, _, content = connection.makefile("rb").read().partition(b"\r\n\r\n")
@@ -80,6 +91,10 @@ def health():
         report("noQuorum" if is_member else "unknown", "NoManager", why)
     if not state["writable"]:
         report("unknown", "Blocked", "the whole cluster is blocked, or reads its state")
+    try:
+        dial("127.0.0.1", None).close()
+    except OSError as error:
+        report("unknown", "NoRelay", f"the port for clients is closed, or full: {error}")
     lacks = f"{told['unassigned_shards']} copies of shards are not there"
     if told["status"] == "red":
         report("partlyLost", "ShardsLost", f"{lacks}, of some shard all")
@@ -101,6 +116,8 @@ def plain(apply):
 
 
 def render():
+    import relay
+
     limit, given, present = memory(640 << 20), plain("restart"), members()
     # Beside the heap: half as much for the network's buffers, 224 MiB for code and threads, 48 for
     # verbs, agent and exporter. A heap that does not fit is lowered: refused here, at a restart, it
@@ -123,6 +140,7 @@ def render():
     given["node.name"] = env["DB_SELF_ID"]
     given |= {"cluster.name": env["DB_ENGINE_NAME"], "node.attr.zone": env["DB_SELF_ZONE"] or None}
     given["network.publish_host"] = env["DB_SELF_ADDRESS"] or None  # else 127.0.0.1 before IPv6
+    given["http.publish_host"] = env["DB_SELF_NAME"]  # for clients that sniff: certificates have it
     if env["DB_FOUNDING"] == "true":  # an empty volume that names managers makes a cluster
         given["cluster.initial_cluster_manager_nodes"] = env["DB_SELF_ID"]
 
@@ -136,4 +154,5 @@ def render():
     seeds = [one["name"] for one in present if one["state"] != "new"]
     files["unicast_hosts.txt"] = "\n".join(seeds)
     files = [{"path": f"{CONFIG}/{name}", "content": text} for name, text in files.items()]
-    done(output={"argv": ["/db/lib/start", *java], "files": files})
+    stage, variables = relay.rendered(limit, cores)
+    done(output={"argv": ["/db/lib/start", *java], "env": variables, "files": [*files, stage]})

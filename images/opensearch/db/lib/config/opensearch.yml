@@ -1,7 +1,10 @@
 path.data: /data/db
 path.logs: /tmp
 network.host: 0.0.0.0
-http.port: 9200
+# Clients come through the relay.
+http.bind_host: 127.0.0.1
+http.port: 9201
+http.publish_port: 9200
 transport.port: 9300
 discovery.seed_providers: file
 discovery.initial_state_timeout: 5s
@@ -13,6 +16,7 @@ cluster.no_cluster_manager_block: write
 plugins.security:
   allow_default_init_securityindex: true
   nodes_dn: [CN=peer]
+  restapi.roles_enabled: [admin]
   ssl.transport:
     enforce_hostname_verification: false
     resolve_hostname: false
