@@ -65,11 +65,19 @@ fn images_are_short_and_so_are_their_lines() {
 #[test]
 fn files_that_images_share_are_the_same() {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../images");
-    let read = |image: fs::DirEntry| fs::read(image.path().join("db/lib/backup.py")).ok();
-    let all = fs::read_dir(images).unwrap().map(Result::unwrap);
-    let mut copies: Vec<_> = all.filter_map(read).collect();
-    let count = copies.len();
-    copies.sort();
-    copies.dedup();
-    assert_eq!(count - copies.len(), 1, "the two search engines' backup.py");
+    for file in [
+        "db/lib/backup.py",
+        "db/lib/relay.cfg",
+        "db/lib/relay.py",
+        "db/lib/start-relay",
+        "test/doors",
+    ] {
+        let read = |image: fs::DirEntry| fs::read(image.path().join(file)).ok();
+        let all = fs::read_dir(&images).unwrap().map(Result::unwrap);
+        let mut copies: Vec<_> = all.filter_map(read).collect();
+        let count = copies.len();
+        copies.sort();
+        copies.dedup();
+        assert_eq!(count - copies.len(), 1, "the two search engines' {file}");
+    }
 }
