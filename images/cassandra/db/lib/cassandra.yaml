@@ -27,6 +27,7 @@ client_encryption_options:
   keystore: %(tls)s/server.pem
 # Cassandra does not keep a table from taking the id of one of its own. The superuser may choose.
 table_properties_disallowed: [id]
+compact_tables_enabled: false # one such table would stop all backups
 disk_failure_policy: die
 commit_failure_policy: die
 commitlog_sync_period: %(period)s

@@ -236,6 +236,8 @@ def settle(hosts, size):
     for name, now in copies().items():
         if name not in (*OWN, *made) or is_left and now <= wanted:
             continue
+        if name in made and now < min(3, len(hosts) - 1):
+            continue  # as restored from a smaller ring: one member's repair would not fill a copy
         query = "SELECT JSON writetime(durable_writes) AS at FROM system_schema.keyspaces"
         at = cql(f"{query} WHERE keyspace_name = '{name}'")[0]["at"] // 1000
         since = BEGUN if is_left else str(at)
