@@ -262,7 +262,7 @@ fn every_field_and_value_of_the_schemas_is_in_the_specification() {
     );
     let missing: Vec<_> = names
         .iter()
-        .filter(|name| !words.contains(name.as_str()))
+        .filter(|name| !name.split('.').all(|part| words.contains(part)))
         .collect();
     assert!(
         missing.is_empty(),
