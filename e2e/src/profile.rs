@@ -95,6 +95,8 @@ pub struct Offers {
     pub panels: Vec<Panel>,
     /// What it tells clients of its members.
     pub discovery: Option<Told>,
+    /// Whether an issuer of cert-manager may sign for it.
+    pub takes_issuers: bool,
     /// Whether it has TLS, and restarts for a stage of it.
     pub tls_restarts: Option<bool>,
 }
@@ -173,6 +175,7 @@ impl Profile {
                 tasks: manifest.maintenance,
                 panels: manifest.metrics.map(|it| it.panels).unwrap_or_default(),
                 discovery: manifest.discovery.map(|it| it.by),
+                takes_issuers: manifest.tls.as_ref().is_some_and(|it| it.shared_authority),
                 tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },
             ..profile

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 #[test]
 fn an_issuer_signs_renews_and_changes_its_authority_without_a_failed_write() -> Result<()> {
-    for profile in profiles()?.iter().filter(|it| it.script("once").is_some()) {
+    for profile in profiles()?.iter().filter(|it| it.offers.takes_issuers) {
         let Some(scene) = scene(&format!("issuer-{}", profile.class))? else {
             return Ok(());
         };
