@@ -16,7 +16,7 @@ pub use crate::group::{
 };
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
-pub use crate::tls::{IssuerRef, Rotation, Tls, TlsMode, TlsStatus};
+pub use crate::tls::{IssuerRef, Rotation, RotationStatus, Tls, TlsMode, TlsStatus};
 
 /// What a user wants of a database cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -92,6 +92,9 @@ pub struct DatabaseSpec {
     /// TLS of clients and members.
     #[serde(default, skip_serializing_if = "Tls::is_absent")]
     pub tls: Tls,
+    /// When Backlot's own keys and the passwords of the type's own users are replaced; never when absent.
+    #[serde(default, skip_serializing_if = "Rotation::is_absent")]
+    pub rotation: Rotation,
     /// How clients outside Kubernetes get in; they do not when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposure: Option<Exposure>,
@@ -281,6 +284,9 @@ pub struct DatabaseStatus {
     /// How far members are with TLS, where the type has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
+    /// How far `spec.rotation` is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<RotationStatus>,
     /// Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_address: Option<String>,

@@ -71,3 +71,5 @@ pub const ACCOUNT: &str = "backlot.dev/account";
 pub const ACCOUNT_NAMESPACE: &str = "backlot.dev/account-namespace";
 /// Finalizer of a `DatabaseObject` with `deletionPolicy: Delete`.
 pub const DROP_OBJECT: &str = "backlot.dev/drop-object";
+/// Annotation of a member's pod amid a rotation. Its change makes the kubelet bring the Secret's files now, not within a minute.
+pub const ROTATION: &str = "backlot.dev/rotation";

@@ -98,6 +98,19 @@ impl Rotation {
     }
 }
 
+/// How far the rotation of a Database's own keys and passwords is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotationStatus {
+    /// What goes on, or what was replaced and what was not.
+    pub message: String,
+    /// When the last one was over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_rotated: Option<Time>,
+    /// Changes with the keys between operator and agents.
+    pub keys: String,
+}
+
 /// How far members are with TLS.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

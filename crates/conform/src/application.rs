@@ -234,7 +234,7 @@ impl Kit {
             .filter_map(|(key, value)| {
                 let name = key
                     .strip_prefix("secret.")
-                    .filter(|it| *it != "accounts.json")?
+                    .filter(|it| !["accounts.json", "rotation.json"].contains(it))?
                     .to_owned();
                 // Of the key for TLS a line that is in no other key.
                 let record: Value = serde_json::from_slice(&value.0).unwrap_or_default();
@@ -250,7 +250,7 @@ impl Kit {
             .chain(
                 self.passwords
                     .iter()
-                    .map(|it| ("of an account".to_owned(), it.clone())),
+                    .map(|it| ("of an account, or of before".to_owned(), it.clone())),
             )
             .collect()
     }

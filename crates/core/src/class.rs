@@ -148,6 +148,10 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             manifest.resize.contains(&Resource::Memory) || manifest.tls.is_some(),
         ),
         (Verb::Account, manifest.accounts.is_some()),
+        (
+            Verb::RotateSecret,
+            manifest.secrets.iter().any(|it| it.rotation.is_some()),
+        ),
         (Verb::Object, !manifest.objects.is_empty()),
     ];
     let lacks = |(verb, is_needed): &(Verb, bool)| {

@@ -34,6 +34,7 @@ mod calendar;
 mod change;
 mod cluster;
 mod course;
+pub mod credentials;
 mod deletion;
 mod exposure;
 mod founding_record;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
+use crate::credentials::Record;
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::plan::{Event, Plan, Target, Write};
@@ -95,7 +96,8 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     }
     let secret = secret?;
     let key = is_bad::<Keyring>(secret, Keyring::ENTRY).then_some(Keyring::ENTRY);
-    let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY))?;
+    let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY));
+    let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
     let name = secret.name_any();
     let message = format!(
         "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to have it made anew"

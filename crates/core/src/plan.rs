@@ -1,6 +1,6 @@
 //! The acts of one reconcile, as data: what is recorded, written, told and asked.
 
-use backlot_api::database::{GroupStatus, HeldPlan, TlsStatus};
+use backlot_api::database::{GroupStatus, HeldPlan, RotationStatus, TlsStatus};
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
 use jiff::Timestamp;
@@ -24,6 +24,8 @@ pub struct Plan {
     pub held: Option<HeldPlan>,
     /// How far members are with TLS, for status; absent when that was not looked at.
     pub tls: Option<TlsStatus>,
+    /// How far `spec.rotation` is, for status.
+    pub rotation: Option<RotationStatus>,
     /// When something is to be done although nothing happens.
     pub due: Option<Timestamp>,
     /// Things that happened, told once.
@@ -37,18 +39,20 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Adds what was planned for TLS. What goes on with members is told first: it is often what that waits for.
-    pub(crate) fn append(&mut self, tls: Self) {
-        (self.tls, self.due) = (tls.tls, tls.due);
-        self.activities.extend(tls.activities);
-        self.events.extend(tls.events);
+    /// Adds what was planned for keys or passwords. What goes on with members is told first: it is often what that waits for.
+    pub(crate) fn append(&mut self, more: Self) {
+        self.tls = more.tls.or(self.tls.take());
+        self.rotation = more.rotation.or(self.rotation.take());
+        self.due = self.due.into_iter().chain(more.due).min();
+        self.activities.extend(more.activities);
         // Of two writes that are guarded by one version of the Secret the second would fail.
         let is_of_secret = |write: &Write| match write {
             Write::Patch { target, .. } => target.kind == build::Kind::Secret,
-            other => matches!(other, Write::ClusterSecret(_)),
+            other => matches!(other, Write::ClusterSecret(_) | Write::Keyring { .. }),
         };
         if !self.writes.iter().any(is_of_secret) {
-            self.writes.extend(tls.writes);
+            self.writes.extend(more.writes);
+            self.events.extend(more.events);
         }
     }
 

@@ -353,6 +353,7 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
         ),
         differ("durability", level(before), level(wanted)),
         differ("TLS", tls(before), tls(wanted)),
+        differ("rotation", rotation(before), rotation(wanted)),
         differ("exposure", exposure(before), exposure(wanted)),
         differ("growth", growth(before), growth(wanted)),
     ];
@@ -363,6 +364,11 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
 fn level(wanted: &Wanted) -> String {
     let level = wanted.durability.map(|level| format!("{level:?}"));
     level.unwrap_or_default()
+}
+
+fn rotation(wanted: &Wanted) -> String {
+    let request = wanted.rotation.request_id.as_deref();
+    request.unwrap_or("none").to_owned()
 }
 
 fn tls(wanted: &Wanted) -> String {

@@ -83,6 +83,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
         "DurabilityPending",
         "MoveRefused",
         "NameTaken",
+        "RotationRequested",
         "SecretMissing",
         "SecretUnreadable",
         "SettingsNotApplied",

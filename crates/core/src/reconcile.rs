@@ -13,7 +13,8 @@ use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
 use crate::wanted::Wanted;
 use crate::{
-    adoption, aside, build, change, deletion, exposure, objects, stopping, tls, view, volumes,
+    adoption, aside, build, change, credentials, deletion, exposure, objects, stopping, tls, view,
+    volumes,
 };
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
@@ -93,6 +94,9 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
         .zip(&next)
         .map(|(group, next)| told(group, next));
     plan.append(encryption);
+    if has_keys {
+        plan.append(credentials::advance(snapshot, wanted, &next));
+    }
     let stage = plan.tls.as_ref().map(|it| it.stage).unwrap_or_default();
     plan.view = has_keys.then(|| view::view(snapshot, wanted, &told.collect::<Vec<_>>(), stage));
     plan.groups = next;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
-use backlot_standard::sealed::Sealed;
+use backlot_standard::sealed::{OTHER, Sealed};
 use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
@@ -12,7 +12,7 @@ use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::wanted::Wanted;
-use crate::{exposure, names, origin, protection};
+use crate::{credentials, exposure, names, origin, protection};
 
 /// The view without its number (`generation` is 0). It changes only when something changes that
 /// members must know.
@@ -39,6 +39,7 @@ pub fn view(
         sealed: (wanted.manifest.tls.is_some() || wanted.manifest.accounts.is_some())
             .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
             .flatten(),
+        rotation: secret.and_then(credentials::view),
         monitor: snapshot.operator.monitor.clone(),
         members,
         groups: groups
@@ -66,8 +67,9 @@ fn seal(
     let present = members
         .iter()
         .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));
-    let readers =
-        present.filter_map(|it| Some((&*it.id, entry(secret, &format!("{}.key", it.id))?)));
+    // The view on a volume opens with whichever key the kubelet has brought by the next start.
+    let readers = present.flat_map(|it| ["", OTHER].map(|prefix| format!("{prefix}{}", it.id)));
+    let readers = readers.filter_map(|it| entry(secret, &format!("{it}.key")).map(|key| (it, key)));
     Sealed::new(&files, entry(secret, "ca.key")?, readers)
 }
 

@@ -47,6 +47,8 @@ pub struct Wanted {
     pub durability: Option<DurabilityLevel>,
     /// TLS, where the image has it.
     pub tls: Option<WantedTls>,
+    /// When its own keys and passwords are replaced.
+    pub rotation: Schedule,
     /// The way in from outside, as far as the installation allows it.
     pub exposure: Option<WantedExposure>,
     /// Placement.

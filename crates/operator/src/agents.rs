@@ -89,7 +89,7 @@ pub struct NetworkAgents {
 }
 
 struct Cluster {
-    /// The certificate that `identity` was made from: members' entries in the Secret come and go.
+    /// The certificates that `identity` was made from: members' entries in the Secret come and go.
     certificate: Vec<u8>,
     identity: Identity,
     since: Instant,
@@ -186,8 +186,9 @@ impl NetworkAgents {
 impl Agents for NetworkAgents {
     fn follow(&self, key: &Key, access: &Access) {
         let data = access.secret.data.as_ref();
-        let certificate = data.and_then(|data| data.get(pki::OPERATOR_CERTIFICATE));
-        let certificate = certificate.map_or(&[][..], |pem| pem.0.as_slice());
+        let certificates = [pki::OPERATOR_CERTIFICATE, pki::CA_CERTIFICATE];
+        let certificates = certificates.iter().filter_map(|it| data?.get(*it));
+        let certificate: Vec<u8> = certificates.flat_map(|it| &it.0).copied().collect();
         let mut clusters = self.lock();
         if clusters
             .get(key)
@@ -202,7 +203,7 @@ impl Agents for NetworkAgents {
                 }
             };
             let cluster = Cluster {
-                certificate: certificate.to_owned(),
+                certificate,
                 identity,
                 since: Instant::now(),
                 acts: Arc::default(),
@@ -402,6 +403,7 @@ mod tests {
         let order = backlot_core::build::SecretOrder {
             name: "orders-cluster".into(),
             cluster_uid: "u".into(),
+            other_keys: false,
             is_new: true,
             members: vec![],
             labels: Value::Null,

@@ -382,6 +382,7 @@ async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
     let order = SecretOrder {
         name: IDENTITY.to_owned(),
         cluster_uid: UID.to_owned(),
+        other_keys: false,
         is_new: true,
         members: vec![UID.to_owned()],
         labels: Value::Null,

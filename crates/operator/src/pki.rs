@@ -10,6 +10,7 @@ use backlot_api::job::{Cluster, Keys};
 use backlot_core::build::SecretOrder;
 use backlot_standard::binding::{Generate, SecretFormat};
 use backlot_standard::layout::names;
+use backlot_standard::sealed::OTHER;
 use backlot_standard::view::SignedView;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -37,7 +38,7 @@ pub enum PkiError {
     Certificate(#[from] rcgen::Error),
     /// An entry of the Secret is missing or unreadable.
     #[error("entry {0} of the cluster's Secret is missing or unreadable")]
-    Entry(&'static str),
+    Entry(String),
 }
 
 fn params(name: &str, dns: &[String]) -> Result<CertificateParams, PkiError> {
@@ -73,32 +74,58 @@ fn issue(ca_certificate: &str, ca_key: &str, name: &str) -> Result<(String, Stri
     Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
 }
 
+/// Keys for members by the authority whose entries begin with `prefix`; one that is new comes with the operator's.
+fn keys(
+    order: &SecretOrder,
+    prefix: &str,
+    is_new: bool,
+    members: &[String],
+    present: &BTreeMap<String, Vec<u8>>,
+) -> Result<BTreeMap<String, Vec<u8>>, PkiError> {
+    let (mut entries, uid) = (BTreeMap::new(), &order.cluster_uid);
+    let mut put = |holder: &str, (certificate, key): (String, String)| {
+        entries.insert(format!("{prefix}{holder}.crt"), certificate.into_bytes());
+        entries.insert(format!("{prefix}{holder}.key"), key.into_bytes());
+    };
+    let (certificate, key) = if is_new {
+        let (certificate, key) = new_ca(uid)?;
+        put("ca", (certificate.clone(), key.clone()));
+        put(
+            "operator",
+            issue(&certificate, &key, &names::operator(uid))?,
+        );
+        (certificate, key)
+    } else {
+        let text = |key| text(present, &format!("{prefix}{key}"));
+        (text(CA_CERTIFICATE)?, text(CA_KEY)?)
+    };
+    for member in members {
+        put(
+            member,
+            issue(&certificate, &key, &names::member(member, uid))?,
+        );
+    }
+    Ok(entries)
+}
+
 /// Generates what `order` asks for; `present` holds the Secret's entries. Answers only new entries.
 pub fn fill(
     order: &SecretOrder,
     present: &BTreeMap<String, Vec<u8>>,
 ) -> Result<BTreeMap<String, Vec<u8>>, PkiError> {
-    let mut entries = BTreeMap::new();
-    let (ca_certificate, ca_key) = if order.is_new {
-        let (certificate, key) = new_ca(&order.cluster_uid)?;
-        entries.insert(CA_CERTIFICATE.to_owned(), certificate.clone().into_bytes());
-        entries.insert(CA_KEY.to_owned(), key.clone().into_bytes());
-        let (operator, operator_key) =
-            issue(&certificate, &key, &names::operator(&order.cluster_uid))?;
-        entries.insert(OPERATOR_CERTIFICATE.to_owned(), operator.into_bytes());
-        entries.insert(OPERATOR_KEY.to_owned(), operator_key.into_bytes());
-        (certificate, key)
-    } else {
-        (text(present, CA_CERTIFICATE)?, text(present, CA_KEY)?)
-    };
-    for member in &order.members {
-        let (certificate, key) = issue(
-            &ca_certificate,
-            &ca_key,
-            &names::member(member, &order.cluster_uid),
-        )?;
-        entries.insert(format!("{member}.crt"), certificate.into_bytes());
-        entries.insert(format!("{member}.key"), key.into_bytes());
+    let mut entries = keys(order, "", order.is_new, &order.members, present)?;
+    let has_other = present.contains_key(&format!("{OTHER}{CA_KEY}"));
+    if has_other || order.other_keys {
+        let mut members = order.members.clone();
+        let holders = present.keys().filter(|_| !has_other);
+        let holders =
+            holders.filter(|it| ![CA_CERTIFICATE, OPERATOR_CERTIFICATE].contains(&it.as_str()));
+        members.extend(
+            holders
+                .filter_map(|it| it.strip_suffix(".crt"))
+                .map(str::to_owned),
+        );
+        entries.extend(keys(order, OTHER, !has_other, &members, present)?);
     }
     for (name, generate) in &order.passwords {
         entries.insert(format!("secret.{name}"), password(*generate).into_bytes());
@@ -112,24 +139,21 @@ pub fn succeed(
     present: &BTreeMap<String, Vec<u8>>,
 ) -> Result<BTreeMap<String, Vec<u8>>, PkiError> {
     let order = SecretOrder {
-        name: String::new(),
         cluster_uid: cluster_uid.to_owned(),
         is_new: true,
-        members: vec![],
-        labels: serde_json::Value::Null,
-        passwords: BTreeMap::new(),
+        ..SecretOrder::default()
     };
     let mut entries = present.clone();
     entries.retain(|key, _| key.starts_with("secret."));
-    entries.extend(fill(&order, present)?);
+    entries.extend(fill(&order, &BTreeMap::new())?);
     Ok(entries)
 }
 
-fn text(entries: &BTreeMap<String, Vec<u8>>, key: &'static str) -> Result<String, PkiError> {
+fn text(entries: &BTreeMap<String, Vec<u8>>, key: &str) -> Result<String, PkiError> {
     entries
         .get(key)
         .and_then(|value| String::from_utf8(value.clone()).ok())
-        .ok_or(PkiError::Entry(key))
+        .ok_or_else(|| PkiError::Entry(key.to_owned()))
 }
 
 /// A new credential.
@@ -207,6 +231,7 @@ mod tests {
         let mut order = SecretOrder {
             name: "orders-cluster".into(),
             cluster_uid: "uid-1".into(),
+            other_keys: false,
             is_new: true,
             members: vec!["orders-0".into()],
             labels: serde_json::Value::Null,
@@ -247,6 +272,7 @@ mod tests {
         let order = SecretOrder {
             name: "x".into(),
             cluster_uid: "u".into(),
+            other_keys: false,
             is_new: false,
             members: vec!["x-0".into()],
             labels: serde_json::Value::Null,
@@ -254,7 +280,7 @@ mod tests {
         };
         assert!(matches!(
             fill(&order, &BTreeMap::new()),
-            Err(PkiError::Entry(CA_CERTIFICATE))
+            Err(PkiError::Entry(key)) if key == CA_CERTIFICATE
         ));
     }
 }

@@ -29,6 +29,9 @@ pub struct SecretSpec {
     /// How its value is made.
     #[serde(default)]
     pub generate: Generate,
+    /// How it is replaced while the engine runs; it never is when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<crate::rotation::Method>,
 }
 
 /// How a secret is generated.

@@ -18,6 +18,7 @@ pub mod objects;
 pub mod operation;
 pub mod request;
 pub mod result;
+pub mod rotation;
 pub mod sealed;
 pub mod status;
 pub mod tls;
@@ -31,7 +32,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.8";
+pub const STANDARD: &str = "0.9";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.
@@ -41,7 +42,7 @@ pub fn supports(standard: &str) -> bool {
 
 /// Whether `version` has everything that `needed` has: same major version, a minor version not older.
 /// False when one of them is no version.
-fn covers(version: &str, needed: &str) -> bool {
+pub fn covers(version: &str, needed: &str) -> bool {
     let parse = |text: &str| {
         let (major, minor) = text.split_once('.')?;
         Some((major.parse::<u32>().ok()?, minor.parse::<u32>().ok()?))

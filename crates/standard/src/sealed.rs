@@ -12,6 +12,9 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
+/// Stands before the name of a key that a rotation is about to use, or has just replaced.
+pub const OTHER: &str = "other.";
+
 /// Content of files below `$DB_SECRETS`, by directory and name.
 pub type Files = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -25,30 +28,29 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Seals files for members, each given by its id and the bytes of its private key. `secret` is known to none of them.
+    /// Seals files for members, each given by its id and the bytes of its private key; amid a rotation once more, with [`OTHER`]
+    /// before its id. `secret` is known to none of them.
     pub fn new<'a>(
         files: &Files,
         secret: &[u8],
-        members: impl Iterator<Item = (&'a str, &'a [u8])>,
+        members: impl Iterator<Item = (impl Into<String>, &'a [u8])>,
     ) -> Option<Self> {
         let text = serde_json::to_vec(files).ok()?;
         let key = derive(secret, &text);
         let content = encrypt(key.as_ref(), text)?;
-        let wrap = |(member, own): (&str, &[u8])| {
+        let wrapped = members.map(|(member, own)| {
             let own = derive(own, content.as_bytes());
-            Some((
-                member.to_owned(),
-                encrypt(own.as_ref(), key.as_ref().to_vec())?,
-            ))
-        };
-        let keys = members.map(wrap).collect::<Option<_>>()?;
+            Some((member.into(), encrypt(own.as_ref(), key.as_ref().to_vec())?))
+        });
+        let keys = wrapped.collect::<Option<_>>()?;
         Some(Self { content, keys })
     }
 
     /// The files; `None` unless they were sealed for this member with this private key.
     pub fn open(&self, member: &str, own: &[u8]) -> Option<Files> {
         let own = derive(own, self.content.as_bytes());
-        let key = decrypt(own.as_ref(), self.keys.get(member)?)?;
+        let unwrap = |prefix| decrypt(own.as_ref(), self.keys.get(&format!("{prefix}{member}"))?);
+        let key = ["", OTHER].into_iter().find_map(unwrap)?;
         serde_json::from_slice(&decrypt(&key, &self.content)?).ok()
     }
 }

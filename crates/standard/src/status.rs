@@ -10,6 +10,7 @@ use crate::backup::LogStatus;
 use crate::manifest::DurabilityLevel;
 use crate::operation::OperationReport;
 use crate::result::{DataState, HealthOutput, RoleOutput};
+use crate::rotation::AppliedRotation;
 use crate::tls::AppliedTls;
 
 /// A member as its agent sees it.
@@ -200,6 +201,9 @@ pub struct ConfigStatus {
     /// What `account` has done in it last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AppliedAccounts>,
+    /// What it has done about the view's rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<AppliedRotation>,
     /// Why the last `render` or `reconfigure` failed, or why the wanted settings are not in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

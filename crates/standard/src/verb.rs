@@ -177,9 +177,11 @@ impl Verb {
             Verb::Promote | Verb::Demote => rule(Election, Running, Self_, 30, false),
             Verb::Follow => rule(Election, Any, Self_, 30, true),
             Verb::Salvage => rule(Data, Stopped, Self_, 600, true),
-            Verb::Account => rule(Lifecycle, Running, RunsOn::Every, 60, false),
+            Verb::Account | Verb::RotateSecret => {
+                rule(Lifecycle, Running, RunsOn::Every, 60, false)
+            }
             Verb::Object => rule(Lifecycle, Running, RunsOn::Any, 8, false),
-            Verb::RotateSecret => rule(Lifecycle, Running, RunsOn::Every, 30, false),
+
             Verb::Recover => rule(Lifecycle, Stopped, Self_, 120, false),
             Verb::Maintain => rule(Data, Running, Self_, 600, true),
             Verb::Backup | Verb::Verify => rule(Data, Running, Self_, 86_400, false),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::accounts::Account;
 use crate::manifest::DurabilityLevel;
 use crate::request::{Member, Plan, Resources};
+use crate::rotation::RotationView;
 use crate::sealed::Sealed;
 use crate::tls::TlsView;
 
@@ -58,6 +59,9 @@ pub struct ClusterView {
     /// Keys and passwords of both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
+    /// The step of a rotation that members are to confirm.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<RotationView>,
     /// SHA-256 of the client certificate that may read metrics, in lower case hex.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub monitor: Option<String>,

@@ -31,7 +31,6 @@ const CLOSE: &str = "<!-- end generated -->";
 const RESERVED: &[Verb] = &[
     Verb::Switchover,
     Verb::Salvage,
-    Verb::RotateSecret,
     Verb::Recover,
     Verb::UpgradePlan,
 ];

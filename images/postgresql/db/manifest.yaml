@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.8"
+standard: "0.9"
 engine: postgresql
 version: "15"
 components:
@@ -17,7 +17,7 @@ metrics:
     - {title: Blocks not found in the cache, metric: pg_stat_database_blks_read, rate: true}
     - {title: Locks, metric: pg_locks_count}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: replication}]
+secrets: [{name: app, rotation: cutover}, {name: replication, rotation: cutover}]
 binding:
   type: postgresql
   port: postgresql

@@ -1,5 +1,5 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.7"
+standard: "0.9"
 engine: redis
 version: 7.0.15
 components:
@@ -18,7 +18,11 @@ metrics:
     - {title: Memory, metric: redis_memory_used_bytes, unit: bytes}
     - {title: Evicted keys, metric: redis_evicted_keys_total, rate: true}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: admin}, {name: metrics}, {name: replication}]
+secrets:
+  - {name: app, rotation: overlap}
+  - {name: admin, rotation: overlap}
+  - {name: metrics, rotation: overlap}
+  - {name: replication, rotation: overlap}
 binding:
   type: redis
   port: client

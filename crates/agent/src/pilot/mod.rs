@@ -45,7 +45,7 @@ use elections::peers::Letter;
 use engine::keeper_link::{self, KeeperLink};
 use image::Image;
 use state::State;
-use tasks::{accounts, driver, journal, operations, polls, reactions, usage};
+use tasks::{accounts, driver, journal, operations, polls, reactions, rotation, usage};
 use verb::{lanes, secrets};
 
 /// Environment variables of the pod template and of Kubernetes: not the image's, so not the verbs'
@@ -315,6 +315,7 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     tokio::task::spawn_local(reactions::lead(pilot.clone()));
     tokio::task::spawn_local(reactions::configure(pilot.clone()));
     tokio::task::spawn_local(accounts::keep(pilot.clone()));
+    tokio::task::spawn_local(rotation::keep(pilot.clone()));
     tokio::task::spawn_local(api::monitor::serve(pilot.clone()));
     pilot.keeper.send(ToKeeper::Ready);
     let identity: [(&str, &dyn std::fmt::Display); 2] =

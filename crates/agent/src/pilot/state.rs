@@ -17,6 +17,7 @@ use backlot_standard::backup::LogStatus;
 use backlot_standard::manifest::{DurabilityLevel, Manifest};
 use backlot_standard::request::{Member, VolumeHistory};
 use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, RoleOutput};
+use backlot_standard::rotation::AppliedRotation;
 use backlot_standard::status::{Blocked, ElectionStatus, EngineExit, EnginePhase};
 use backlot_standard::tls::AppliedTls;
 use backlot_standard::verb::Verb;
@@ -223,6 +224,8 @@ pub struct Session {
     pub tls: Option<AppliedTls>,
     /// What `account` has done last.
     pub accounts: Option<AppliedAccounts>,
+    /// The step of a rotation that was tried last.
+    pub rotation: Option<AppliedRotation>,
     /// Durability in force.
     pub durability: Option<DurabilityLevel>,
     /// Generation of the view whose settings are in force.

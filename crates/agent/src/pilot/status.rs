@@ -146,6 +146,7 @@ impl Pilot {
             memory_bytes: Some(state.session.raised_memory).filter(|bytes| running && *bytes > 0),
             tls: state.session.tls.clone().filter(|_| running),
             accounts: state.session.accounts.clone().filter(|_| running),
+            rotation: state.session.rotation.clone(),
             error: state.config_error.clone().or_else(|| {
                 refused.as_ref().map(|refused| {
                     let keys = refused.keys.join(", ");

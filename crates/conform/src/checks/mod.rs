@@ -13,6 +13,7 @@ mod image;
 mod majority;
 mod member;
 mod parts;
+mod rotation;
 mod settings;
 mod tls;
 
@@ -105,6 +106,7 @@ pub const ALL: &[Check] = &[
     check(2, Three, "accounts-keep-to-their-grants", accounts::none, accounts::keep_to_their_grants),
     check(2, Three, "passwords-overlap", accounts::none, accounts::passwords_overlap),
     check(2, Three, "tls-changes-while-it-serves", tls::none_of_three, tls::changes),
+    check(2, Three, "secrets-are-rotated", rotation::none, rotation::rotate),
     check(2, Three, "forgotten-member-harms-nothing", single, cluster::forgotten_member),
     check(2, Three, "leaves-although-killed-midway", single, cluster::shrink_with_kills),
     check(2, Three, "retained-volumes-are-taken-back", no_workload, cluster::take_back),

@@ -24,6 +24,7 @@ pub(crate) use binding::{Login, binding_entries, binding_of, without_leftovers};
 pub use network_policy::network_policy;
 pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
 pub(crate) use pod::{container_security, pod_security, resources};
+pub(crate) use secret::empty_order;
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
 pub use service::{Endpoint, budget, services, slice};
 pub(crate) use service::{has_leader, member_service};

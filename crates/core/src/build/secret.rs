@@ -16,7 +16,7 @@ use crate::names;
 use crate::wanted::Wanted;
 
 /// Entries that the cluster's Secret lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecretOrder {
     /// Name of the Secret.
     pub name: String,
@@ -26,6 +26,8 @@ pub struct SecretOrder {
     pub is_new: bool,
     /// Members that need a certificate.
     pub members: Vec<String>,
+    /// Whether a second authority is to be made for a rotation, with a key for everybody who has one.
+    pub other_keys: bool,
     /// Labels of the Secret.
     pub labels: Value,
     /// Credentials to generate, by name.
@@ -60,13 +62,20 @@ pub fn secret_order(
         .collect();
     let is_new = live.is_none();
     (is_new || !members.is_empty() || !passwords.is_empty()).then(|| SecretOrder {
-        name: names::cluster_secret(&wanted.name),
-        cluster_uid: wanted.cluster_uid.clone(),
         is_new,
         members,
-        labels: labels(wanted),
         passwords,
+        ..empty_order(wanted)
     })
+}
+
+pub(crate) fn empty_order(wanted: &Wanted) -> SecretOrder {
+    SecretOrder {
+        name: names::cluster_secret(&wanted.name),
+        cluster_uid: wanted.cluster_uid.clone(),
+        labels: labels(wanted),
+        ..SecretOrder::default()
+    }
 }
 
 /// The Secret's object around its generated entries (base64).

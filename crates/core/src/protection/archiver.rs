@@ -48,6 +48,11 @@ pub fn wanted(
             &operator.agent_image,
         );
         (serde_json::to_string(&made_of).ok()?, store.uid()).hash(&mut hasher);
+        // It gets its certificates at its start.
+        let served = databases.iter().filter(uses);
+        for rotation in served.filter_map(|it| it.status.as_ref()?.rotation.as_ref()) {
+            rotation.keys.hash(&mut hasher);
+        }
         (!clusters.is_empty()).then(|| Mover {
             name: names::archiver(offers.namespace, &name),
             job: format!("archive-{:016x}", hasher.finish()),

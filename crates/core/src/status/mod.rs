@@ -240,6 +240,7 @@ fn planned(
             name: names::binding_secret(&wanted.name),
         }),
         groups: dated(&plan.groups, snapshot.now),
+        rotation: plan.rotation.clone().or(previous.rotation.clone()),
         tls: plan
             .tls
             .clone()

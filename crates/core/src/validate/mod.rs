@@ -23,7 +23,7 @@ use kube::ResourceExt;
 use crate::preview::Preview;
 pub use crate::reason::Refusal;
 use crate::snapshot::{Snapshot, UsableImage};
-use crate::wanted::Wanted;
+use crate::wanted::{Schedule, Wanted};
 use crate::{adoption, gates, names};
 pub use admission::Held;
 use draft::Draft;
@@ -44,6 +44,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     restore::is_possible,
     members::durability_is_offered,
     tls::is_offered,
+    tls::rotation_is_possible,
     exposure::is_possible,
     placement::is_allowed,
     placement::is_made_of_labels,
@@ -222,6 +223,7 @@ impl Draft<'_> {
             components,
             durability,
             tls,
+            rotation: Schedule::read(&self.spec.rotation).unwrap_or_default(),
             exposure,
             placement: self.spec.placement.clone(),
             storage_class: self.spec.storage.class_name.clone(),

@@ -1,4 +1,4 @@
-//! `spec.tls`: what it comes to when it is silent, and what the image can do.
+//! `spec.tls` and `spec.rotation`: what it comes to when it is silent, and what the image can do.
 
 use backlot_api::database::{Tls, TlsMode};
 use backlot_standard::tls::Stage;
@@ -44,6 +44,12 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     });
     let all = why.or(unsafe_issuer).into_iter().chain(times(tls).err());
     all.map(|why| refuse("TlsRefused", format!("spec.tls.{why}")))
+        .collect()
+}
+
+pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
+    let why = Schedule::read(&draft.spec.rotation).err().into_iter();
+    why.map(|why| refuse("RotationRefused", format!("spec.{why}")))
         .collect()
 }
 

@@ -26,6 +26,7 @@ async fn agent() -> Peer {
     let order = SecretOrder {
         name: "orders-cluster".into(),
         cluster_uid: "u".into(),
+        other_keys: false,
         is_new: true,
         members: vec!["orders-0".into()],
         labels: Value::Null,

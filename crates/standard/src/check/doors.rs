@@ -40,6 +40,9 @@ impl Manifest {
                 "must be 0.8 or later for `tls.readAtStart` and `objects`",
             );
         }
+        if self.secrets.iter().any(|it| it.rotation.is_some()) && !self.is_written_for("0.9") {
+            errors.add("standard", "must be 0.9 or later for `secrets[].rotation`");
+        }
         let discovery = self
             .discovery
             .as_ref()

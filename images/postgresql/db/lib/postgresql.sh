@@ -65,8 +65,23 @@ permit() {
   select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesysid = oid
     where rolname = 'app' and not rolreplication \g /dev/null"
 }
-# passfile: lets this member reach its leader.
-passfile() { sed 's/^/*:*:*:replication:/' "$(secret replication)" > /run/db/passfile; }
+# passfile: lets this member reach its leader; amid a rotation with the password which that takes.
+passfile() {
+  for version in "$DB_SECRETS"/replication/[np]* "$(secret replication)"; do
+    [ -e "$version" ] || continue
+    sed 's/^/*:*:*:replication:/' "$version" > "$DB_SCRATCH/passfile"
+    [ "$version" != "$(secret replication)" ] || break
+    ! sql -d "$CONNINFO passfile=$DB_SCRATCH/passfile dbname=postgres" -c '' 2> /dev/null || break
+  done
+  mv "$DB_SCRATCH/passfile" /run/db
+}
+# For verbs that set passwords: applications can read what statements say, and owners can set
+# defaults for their databases.
+DISCREET="-c track_activities=off -c pg_stat_statements.track=none \
+-c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic \
+-c password_encryption=scram-sha-256 -c client_min_messages=error -c lock_timeout=3s \
+-c role=postgres -c search_path=pg_catalog,pg_temp -c default_transaction_read_only=off \
+-c synchronous_commit=local"
 # Members know each other by the password, which SCRAM binds to the channel: no date comes into it.
 case $DB_TLS in
   Preferred | Required) CHANNEL='sslmode=require channel_binding=require' ;;

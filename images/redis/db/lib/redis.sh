@@ -123,12 +123,14 @@ doors() {
   [ $PORT = 6380 ] && echo tls-replication yes || echo tls-replication no
 }
 
+# hashes DIRECTORY: the rules that let a user in with each password that lies there.
+hashes() { sha256sum "$DB_SECRETS/$1"/* | sed 's/^/#/; s/ .*//' | tr '\n' ' '; }
+
 # accounts: name and rules of each that is kept. Commands that are about all keys, or tell of
 # others, are for `app` only. Nothing may follow `~*` or `&*`.
 accounts() {
   grep '^[^ ]* keep' "$DB_ACCOUNTS" | while read -r name _ grants; do
-    hashes=$(sha256sum "$DB_SECRETS/account.$name"/[ab] | sed 's/^/#/; s/ .*//' | tr '\n' ' ')
-    echo "$grants" | awk -v user="$name on $hashes" '{
+    echo "$grants" | awk -v user="$name on $(hashes "account.$name")" '{
       for (i = 1; i <= NF; i++)
         if ($i == "Write:channels:*") all = " &*"
         else if (sub(/^Read:keys:/, "%R~", $i) || sub(/^Write:keys:/, "%RW~", $i) ||

@@ -68,15 +68,25 @@ pub async fn serve(listener: TcpListener, pilot: Rc<Pilot>) {
 
 async fn welcome(pilot: Rc<Pilot>, stream: TcpStream, place: Place, trusted: Rc<Semaphore>) {
     let config = pilot.identity.borrow().config.clone();
-    let Some((stream, peer)) = greet(stream, config, &pilot.member.cluster_uid).await else {
+    let Some((stream, peer)) = greet(stream, config.clone(), &pilot.member.cluster_uid).await
+    else {
         return;
     };
     let stranger = peer == Peer::Nobody;
+    let shown = stream.get_ref().1.peer_certificates();
+    let shown = shown.and_then(|it| it.first().cloned());
     let answer = service_fn(move |request: Request<Incoming>| {
+        // A connection does not outlast the authority of its certificate.
+        let is_known = shown.as_ref().is_none_or(|shown| {
+            let now = pilot.identity.borrow();
+            Arc::ptr_eq(&now.config, &config) || now.knows(shown)
+        });
         let (pilot, peer) = (pilot.clone(), peer.clone());
         async move {
-            let response = routes::answer(pilot, peer, request).await;
-            Ok::<Response<Body>, std::convert::Infallible>(response)
+            if !is_known {
+                return Err("its authority is trusted no more");
+            }
+            Ok::<Response<Body>, _>(routes::answer(pilot, peer, request).await)
         }
     });
     let served = connection()

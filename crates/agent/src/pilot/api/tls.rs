@@ -47,6 +47,9 @@ pub struct Identity {
     pub client: Arc<ClientConfig>,
     /// Ed25519 public keys of the CA certificates, for the signatures of views.
     pub ca_keys: Vec<Vec<u8>>,
+    /// Those certificates as the file has them.
+    pub authorities: Vec<u8>,
+    verifier: Arc<AnyDate>,
     files: Vec<FileState>,
     directory: PathBuf,
 }
@@ -69,15 +72,15 @@ impl Identity {
             problem,
         };
         let files = file_states(directory);
-        let authorities =
-            certificates(&directory.join("ca.crt")).map_err(|problem| error("ca.crt", problem))?;
-        let chain = certificates(&directory.join("tls.crt"))
-            .map_err(|problem| error("tls.crt", problem))?;
+        let read =
+            |file| std::fs::read(directory.join(file)).map_err(|it| error(file, it.to_string()));
+        let authorities = read("ca.crt")?;
+        let chain = certificates(&read("tls.crt")?).map_err(|problem| error("tls.crt", problem))?;
         let key = PrivateKeyDer::from_pem_file(directory.join("tls.key"))
             .map_err(|problem| error("tls.key", problem.to_string()))?;
         let mut roots = RootCertStore::empty();
         let mut ca_keys = vec![];
-        for authority in authorities {
+        for authority in certificates(&authorities).map_err(|problem| error("ca.crt", problem))? {
             ca_keys.push(public_key(&authority).map_err(|problem| error("ca.crt", problem))?);
             roots
                 .add(authority)
@@ -91,10 +94,11 @@ impl Identity {
             .allow_unauthenticated()
             .build()
             .map_err(|problem| error("ca.crt", problem.to_string()))?;
+        let verifier = Arc::new(AnyDate { inner });
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|problem| error("tls.crt", problem.to_string()))?
-            .with_client_cert_verifier(Arc::new(AnyDate { inner }))
+            .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain, key)
             .map_err(|problem| error("tls.crt", problem.to_string()))?;
         // Few, long connections: tickets and caches would only cost memory.
@@ -104,9 +108,19 @@ impl Identity {
             config: Arc::new(config),
             client: Arc::new(client),
             ca_keys,
+            authorities,
+            verifier,
             files,
             directory: directory.to_owned(),
         })
+    }
+
+    /// Whether one of its authorities has signed this certificate.
+    pub fn knows(&self, certificate: &CertificateDer<'_>) -> bool {
+        let verdict = self
+            .verifier
+            .verify_client_cert(certificate, &[], UnixTime::now());
+        verdict.is_ok()
     }
 
     /// The identity of the files as they are now: `None` when they are unchanged.
@@ -193,9 +207,9 @@ fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
         .collect()
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<Vec<_>, _>>()
         .map_err(|error| error.to_string())?;
     if found.is_empty() {
         Err("holds no certificate".to_owned())

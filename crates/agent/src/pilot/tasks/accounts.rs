@@ -15,9 +15,6 @@ use crate::pilot::state::{State, fresh};
 use crate::pilot::verb::request::Call;
 use crate::pilot::verb::secrets;
 
-/// Longest reason of a refusal, in characters: a report has one for each account.
-const LONGEST: usize = 400;
-
 /// Keeps accounts as the view wants them, as long as the process lives.
 pub async fn keep(pilot: Rc<Pilot>) {
     let Some(image) = pilot
@@ -92,10 +89,7 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
         pilot.update_session(|session| session.accounts = None);
         return true;
     }
-    let told = |why: &str| -> String {
-        let why = secrets::redact(why, &pilot.settings.paths.secrets());
-        why.chars().take(LONGEST).collect()
-    };
+    let told = |why: &str| secrets::told(why, &pilot.settings.paths.secrets());
     let applied = match outcome.output::<AccountOutput>() {
         Ok(output) => {
             let why = |name: &String| Some((name.clone(), told(output.refused.get(name)?)));

@@ -8,4 +8,5 @@ pub mod operations;
 pub mod polls;
 pub mod reactions;
 pub mod requests;
+pub mod rotation;
 pub mod usage;

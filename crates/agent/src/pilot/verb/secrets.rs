@@ -40,8 +40,13 @@ impl Secrets {
             return Ok(());
         }
         make_directory(to)?;
-        for (name, version) in present.keys() {
-            let value = std::fs::read(from.join(name).join(version))?;
+        // `previous` before `current`: the old value is never away.
+        for (name, version) in present.keys().rev() {
+            let value = match std::fs::read(from.join(name).join(version)) {
+                // The kubelet has just taken this version away.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                other => other?,
+            };
             make_directory(&to.join(name))?;
             disk::replace_volatile(&to.join(name).join(version), &value, 0o400)?;
         }
@@ -131,6 +136,11 @@ pub fn redact(text: &str, secrets: &Path) -> String {
     text
 }
 
+/// What a verb has said, for a report that may have many such: without secrets, and short.
+pub fn told(why: &str, secrets: &Path) -> String {
+    redact(why, secrets).chars().take(400).collect()
+}
+
 fn make_directory(path: &Path) -> io::Result<()> {
     match std::fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -147,7 +157,10 @@ fn scan(directory: &Path) -> io::Result<BTreeMap<(String, String), FileState>> {
             continue;
         }
         for (version, path) in visible(&path)? {
-            let metadata = std::fs::metadata(&path)?;
+            let metadata = match std::fs::metadata(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                other => other?,
+            };
             let state = (
                 metadata.dev(),
                 metadata.ino(),

@@ -1,0 +1,83 @@
+//! Rotation of the type's own secrets (SPEC §5.11).
+
+use anyhow::{Result, ensure};
+use backlot_standard::rotation::Method;
+
+use super::member::REFUSAL;
+use super::{no_workload, single, three};
+use crate::claims::Claims;
+use crate::kit::Kit;
+
+/// Why an image is not asked.
+pub fn none(claims: &Claims) -> Option<&'static str> {
+    let mut secrets = claims.manifest.secrets.iter();
+    let has_none = secrets.all(|it| it.rotation.is_none());
+    no_workload(claims)
+        .or_else(|| single(claims))
+        .or(has_none.then_some("the manifest has no `secrets[].rotation`"))
+}
+
+/// All are replaced while a member is killed; members go on copying, also after all were down; the old password ends with its overlap.
+pub fn rotate(kit: &mut Kit) -> Result<()> {
+    let (members, manifest) = (three(&kit.claims), kit.claims.manifest.clone());
+    let mut secrets = manifest.secrets.iter();
+    let bound = secrets.find(|it| Some(&it.name) == manifest.binding.password_secret.as_ref());
+    let (method, old) = (bound.and_then(|it| it.rotation), kit.password()?);
+    let before = kit.secret_values().into_iter();
+    kit.passwords.extend(before.map(|it| it.1));
+    let overlaps = method == Some(Method::Overlap);
+    let overlap = |kit: &Kit, time: &str| {
+        kit.edit(|it| {
+            it.spec.rotation.request_id = Some("kit".to_owned());
+            it.spec.rotation.overlap = Some(time.to_owned());
+        })
+    };
+    let says = |kit: &Kit, words: &[&str]| {
+        kit.wait(
+            &format!("the rotation says {words:?}"),
+            kit.patience,
+            || {
+                let status = kit.database()?.status.and_then(|it| it.rotation);
+                Ok(status.filter(|it| words.iter().any(|words| it.message.contains(words))))
+            },
+        )
+    };
+    let gets_in = |kit: &Kit| {
+        let hosts = kit.hosts(&kit.bound_members());
+        kit.workload("verify", 1, &hosts, &old, REFUSAL).is_ok()
+    };
+    overlap(kit, if overlaps { "1h" } else { "0s" })?;
+    let amid = [
+        "step Add",
+        "step Use",
+        "step Drop",
+        "works until",
+        "replaced:",
+    ];
+    says(kit, &amid)?;
+    kit.kill(&kit.last()?)?;
+    if overlaps {
+        says(kit, &["works until"])?;
+        kit.wait_ready(members)?;
+        kit.write_more()?;
+        ensure!(gets_in(kit), "the old password does not overlap");
+        overlap(kit, "0s")?;
+    }
+    says(kit, &["replaced:"])?;
+    kit.wait_ready(members)?;
+    ensure!(
+        method.is_none() || !gets_in(kit),
+        "the old password still works"
+    );
+    kit.write_more()?;
+    let pods = kit.pods();
+    kit.delete_pods(&kit.members(), None)?;
+    kit.wait("other pods", kit.patience, || {
+        let is_new = |uid: &Option<String>| pods.iter().all(|it| it.metadata.uid != *uid);
+        let now = kit.pods();
+        let are_new = now.len() == pods.len() && now.iter().all(|it| is_new(&it.metadata.uid));
+        Ok(are_new.then_some(()))
+    })?;
+    kit.wait_ready(members)?;
+    kit.write_more()
+}
