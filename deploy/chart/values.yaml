@@ -39,12 +39,14 @@ certManager: false
 exposure:
   # Their names are NAME.NAMESPACE.DOMAIN; external-dns makes the records. Without a domain nothing is exposed.
   domain: ""
-  # Of LoadBalancer, NodePort and PodAddress.
+  # Of LoadBalancer, NodePort, PodAddress and TLSRoute.
   types: [LoadBalancer]
   # external-dns before 0.22 reads external-dns.alpha.kubernetes.io/.
   annotationPrefix: external-dns.kubernetes.io/
   # For each Service of type LoadBalancer, such as what makes it an internal one in your cloud.
   annotations: {}
+  # For TLSRoute: a Gateway, and the port of its listener that passes TLS through.
+  gateway: {namespace: "", name: "", port: 443}
 # Members serve their own metrics and their engine's with TLS, to who has the Secret backlot-monitor (docs/monitoring.md).
 # Their network policies then close the engines' own ports for metrics.
 metrics:

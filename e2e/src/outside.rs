@@ -5,12 +5,13 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::process::{capture, passed_through, run};
-use backlot_dev_cluster::{Layout, cache, packages};
+use backlot_dev_cluster::{CONTROL_PLANE, Layout, cache, packages};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::cluster::Scene;
 use crate::database::Database;
+use crate::kubectl::Kubectl;
 
 /// Address of the machine outside.
 pub const MACHINE: &str = "10.0.0.50";
@@ -20,6 +21,10 @@ const BALANCERS: &str = "192.0.2";
 const DOMAIN: &str = "db.test";
 /// The newest that builds with Go 1.26.
 const EXTERNAL_DNS: &str = "v0.21.0";
+/// Its experimental definitions still serve the version of `TLSRoute` that this external-dns reads.
+const GATEWAY_API: &str = "sigs.k8s.io/gateway-api@v1.5.1";
+/// From conda-forge; Debian has no Gateway.
+const TRAEFIK: &str = "traefik=3.7.1";
 
 /// A program in a network namespace. It ends with this value.
 pub struct Daemon(Child);
@@ -89,7 +94,11 @@ impl Outside {
         ] {
             ip(&arguments)?;
         }
-        outside.daemons = vec![outside.bind()?, outside.external_dns(scene)?];
+        outside.daemons = vec![
+            outside.bind()?,
+            outside.gateway(scene)?,
+            outside.external_dns(scene)?,
+        ];
         Ok(outside)
     }
 
@@ -113,6 +122,62 @@ impl Outside {
         )
     }
 
+    /// The Gateway that `cargo xtask install` names, on the machine of the control plane.
+    fn gateway(&self, scene: &Scene) -> Result<Daemon> {
+        let folder = cache()?.join("tools").join(TRAEFIK.replace('=', "-"));
+        if !folder.join("bin/traefik").exists() {
+            let mut micromamba = Command::new("micromamba");
+            micromamba.args(["create", "-qy", "-c", "conda-forge", TRAEFIK, "-p"]);
+            passed_through(micromamba.arg(&folder)).context("the Gateway needs micromamba")?;
+        }
+        let module = run("go", ["mod", "download", "-json", GATEWAY_API])?;
+        let module: serde_json::Value = serde_json::from_str(&module)?;
+        let kinds = format!(
+            "{}/config/crd/experimental",
+            module["Dir"].as_str().context("no module")?
+        );
+        for file in fs::read_dir(kinds)?
+            .flatten()
+            .map(|it| it.path().display().to_string())
+        {
+            if file.contains("k8s.io_") && !file.contains("_vap_") && !file.contains("x-k8s.io_") {
+                scene
+                    .kubectl
+                    .run(&["apply", "--server-side", "-f", &file])?;
+            }
+        }
+        scene
+            .kubectl
+            .run(&["wait", "crd", "--all", "--for=condition=Established"])?;
+        let listener = json!({"name": "tls", "protocol": "TLS", "port": 8443, "tls": {"mode": "Passthrough"}, "allowedRoutes": {"namespaces": {"from": "All"}}});
+        let objects = [
+            (
+                "GatewayClass",
+                json!({"controllerName": "traefik.io/gateway-controller"}),
+            ),
+            (
+                "Gateway",
+                json!({"gatewayClassName": "outside", "listeners": [listener]}),
+            ),
+        ];
+        for (kind, spec) in objects {
+            let object = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": {"name": "outside"}, "spec": spec});
+            Kubectl::new("backlot-system").apply(&object.to_string())?;
+        }
+        let mut command = within(&self.cluster.network());
+        command
+            .arg(folder.join("bin/traefik"))
+            .env("KUBECONFIG", self.cluster.kubeconfig())
+            .args([
+                "--entrypoints.tls.address=:8443",
+                "--global.checknewversion=false",
+            ])
+            .arg(format!(
+                "--providers.kubernetesgateway.statusaddress.ip={CONTROL_PLANE}"
+            ));
+        Daemon::start(&self.cluster, "traefik", &mut command)
+    }
+
     fn external_dns(&self, scene: &Scene) -> Result<Daemon> {
         let folder = cache()?.join(format!("tools/external-dns-{EXTERNAL_DNS}"));
         if !folder.join("external-dns").exists() {
@@ -123,7 +188,7 @@ impl Outside {
             ]))?;
         }
         let options = format!(
-            "--source=service --namespace={} --annotation-prefix=external-dns.kubernetes.io/ --policy=sync --interval=2s \
+            "--source=service --source=gateway-tlsroute --namespace={} --annotation-prefix=external-dns.kubernetes.io/ --policy=sync --interval=2s \
              --txt-owner-id=test --provider=rfc2136 --rfc2136-host={MACHINE} --rfc2136-port=53 --rfc2136-zone={DOMAIN} \
              --rfc2136-insecure --rfc2136-tsig-axfr --metrics-address=127.0.0.1:0",
             scene.kubectl.namespace

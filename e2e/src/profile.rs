@@ -97,6 +97,8 @@ pub struct Offers {
     pub discovery: Option<Told>,
     /// Whether an issuer of cert-manager may sign for it.
     pub takes_issuers: bool,
+    /// Whether it can replace a secret of its own.
+    pub rotates: bool,
     /// Whether it has TLS, and restarts for a stage of it.
     pub tls_restarts: Option<bool>,
 }
@@ -169,6 +171,7 @@ impl Profile {
             restart,
             backup: manifest.backup,
             offers: Offers {
+                rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
                 version: manifest.version,
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,

@@ -144,7 +144,7 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
         secret(
             home,
             "chosen",
-            json!({ACCOUNT: "guest"}),
+            json!({ACCOUNT: "visitor"}),
             json!({"password": password}),
         )
     };
@@ -153,22 +153,22 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
         ..grant.clone()
     };
     let spec = json!({"database": database.name, "grants": [grant], "passwordSecret": "chosen", "bindingNamespaces": [other.namespace]});
-    home.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": "guest"}, "spec": spec}).to_string())?;
-    says(database, "guest", "there is no Secret chosen")?;
+    home.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": "visitor"}, "spec": spec}).to_string())?;
+    says(database, "visitor", "there is no Secret chosen")?;
     choose("chosen.by-a_person-1")?;
-    says(database, "guest", "has not asked for it")?;
+    says(database, "visitor", "has not asked for it")?;
     other.make_namespace()?;
-    let asks = json!({ACCOUNT: "guest", ACCOUNT_NAMESPACE: home.namespace});
-    secret(&other, "guest-account", asks, json!({}))?;
-    says(database, "guest", "can connect")?;
+    let asks = json!({ACCOUNT: "visitor", ACCOUNT_NAMESPACE: home.namespace});
+    secret(&other, "visitor-account", asks, json!({}))?;
+    says(database, "visitor", "can connect")?;
 
     let application =
-        Database::new(&other, &database.name, &database.profile).with_binding("guest-account");
+        Database::new(&other, &database.name, &database.profile).with_binding("visitor-account");
     application.start_client(&scene.image("client")?)?;
     let knocker = Knocker::new(&application)?;
     knocker.unharmed("a password by hand", || {
         choose("chosen.by-a_person-2")?;
-        says(database, "guest", "has a new password")?;
+        says(database, "visitor", "has a new password")?;
         application.refresh_binding()
     })?;
     let mounted = other.run(&[
@@ -179,7 +179,7 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
         "/bindings/db/password",
     ])?;
     ensure!(mounted == "chosen.by-a_person-2", "it has another password");
-    home.run(&["delete", "account", "guest", "--timeout=60s"])?;
+    home.run(&["delete", "account", "visitor", "--timeout=60s"])?;
     other
         .run(&["delete", "namespace", &other.namespace, "--wait=false"])
         .map(drop)

@@ -67,6 +67,10 @@ impl Visitor<'_> {
                 &json!({"exposure": {"type": "NodePort", "perMember": true, "sourceRanges": null}}),
             )?;
             self.outlives_the_leader("NodePort")?;
+            if database.profile.offers.tls_restarts.is_some() {
+                database.edit(&json!({"exposure": {"type": "TLSRoute"}}))?;
+                self.outlives_the_leader("TLSRoute")?;
+            }
         }
         self.outside.route_to_pods()?;
         database.edit(&json!({"exposure": {"type": "PodAddress", "perMember": true}}))?;
@@ -78,7 +82,8 @@ impl Visitor<'_> {
             it["spec"]["type"] == "ClusterIP" && it["metadata"]["annotations"].is_null()
         };
         ensure!(
-            self.load.list("services")?.iter().all(is_inside),
+            self.load.list("services")?.iter().all(is_inside)
+                && self.load.list("tlsroutes")?.is_empty(),
             "a Service is still exposed"
         );
         Ok(())

@@ -25,7 +25,19 @@ fn an_object_is_made_shows_drift_and_goes_only_with_consent() -> Result<()> {
 
 fn life(load: &Load, declared: &Declared) -> Result<()> {
     let (kubectl, name) = (&load.database.kubectl, &*load.database.name);
-    let shell = |input: &str| load.backlot("connect", &[name], input);
+    let shell = |input: &str| match load.database.profile.script("shell") {
+        Some(script) => kubectl.run(&[
+            "exec",
+            load.database.client_pod(),
+            "--",
+            "sh",
+            "-c",
+            &script,
+            "shell",
+            input,
+        ]),
+        None => load.backlot("connect", &[name], input),
+    };
     let is_there = || anyhow::Ok(shell(&declared.seen[0])?.contains(&declared.seen[1]));
     let says = |words| kubectl.wait_says("databaseobject", "it", words, LIMIT / 10);
     let declare = |policy: &str| {

@@ -125,7 +125,8 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         // Nodes are lost often here, and nobody waits for them.
         "replaceAfterSeconds": 10,
         "certManager": true,
-        "exposure": {"domain": "db.test", "types": ["LoadBalancer", "NodePort", "PodAddress"]},
+        "exposure": {"domain": "db.test", "types": ["LoadBalancer", "NodePort", "PodAddress", "TLSRoute"],
+            "gateway": {"namespace": NAMESPACE, "name": "outside", "port": 8443}},
         // There is no operator of Prometheus here.
         "metrics": {"enabled": true, "podMonitors": false},
     });

@@ -28,4 +28,6 @@ pub enum ExposureType {
     NodePort,
     /// The members themselves, where pods' addresses are routed.
     PodAddress,
+    /// The installation's Gateway, which passes TLS on by the name that a client asks for.
+    TLSRoute,
 }

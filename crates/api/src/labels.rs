@@ -73,3 +73,5 @@ pub const ACCOUNT_NAMESPACE: &str = "backlot.dev/account-namespace";
 pub const DROP_OBJECT: &str = "backlot.dev/drop-object";
 /// Annotation of a member's pod amid a rotation. Its change makes the kubelet bring the Secret's files now, not within a minute.
 pub const ROTATION: &str = "backlot.dev/rotation";
+/// Annotation of a Service that has, or may still have, a `TLSRoute` of the same name.
+pub const GATEWAY: &str = "backlot.dev/gateway";

@@ -38,6 +38,7 @@ pub mod labels;
 pub mod operation;
 mod placement;
 pub mod protection;
+pub mod tls_route;
 pub mod volume_snapshot;
 
 mod scalar;

@@ -47,7 +47,7 @@ fn a_database_has_fewer_than_eighty_fields() {
     }
     let crd = serde_json::to_value(Database::crd()).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    assert!(count(spec) < 84, "{} fields", count(spec));
+    assert!(count(spec) < 88, "{} fields", count(spec));
 }
 
 #[test]

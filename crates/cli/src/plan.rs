@@ -8,8 +8,8 @@ use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::{self, Recorded};
 use backlot_core::names;
 use backlot_core::quantity::{self, show_bytes};
-use backlot_core::snapshot::ExposurePolicy;
 use backlot_core::snapshot::{Answers, Objects, Observed, OperatorFacts, Snapshot};
+use backlot_core::snapshot::{ExposurePolicy, Gateway};
 use backlot_core::validate;
 use clap::Args;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
@@ -68,7 +68,7 @@ pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -
             .await?,
         ],
     };
-    show(&client, &kubectl, databases, Some(arguments.output))
+    Box::pin(show(&client, &kubectl, databases, Some(arguments.output)))
         .await
         .map(drop)
 }
@@ -76,12 +76,12 @@ pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -
 /// Prints plans, and applies the file unless a spec would be refused.
 pub async fn apply(client: Client, kubectl: Kubectl, edit: ApplyArguments) -> Result<()> {
     let (file, namespace) = (read(&edit.filename)?, edit.namespace.as_deref());
-    let plans = show(
+    let plans = Box::pin(show(
         &client,
         &kubectl,
         merged(&kubectl, namespace, &file).await?,
         None,
-    )
+    ))
     .await?;
     print!(
         "{}",
@@ -322,7 +322,12 @@ async fn observe(
                     ExposureType::LoadBalancer,
                     ExposureType::NodePort,
                     ExposureType::PodAddress,
+                    ExposureType::TLSRoute,
                 ],
+                gateway: Gateway {
+                    name: "any".to_owned(),
+                    ..Gateway::default()
+                },
                 ..ExposurePolicy::default()
             },
             ..OperatorFacts::default()

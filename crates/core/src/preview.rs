@@ -253,10 +253,14 @@ fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
         1 => Some("tls".to_owned()),
         times => Some(format!("tls ({times} times)")),
     };
-    let on_nodes = |it: &Wanted| Some(it.exposure.as_ref()?.kind == ExposureType::NodePort);
+    // These two have the engine's own port.
+    let port = |it: &Wanted| match it.exposure.as_ref()?.kind {
+        ExposureType::PodAddress => Some(ExposureType::LoadBalancer),
+        kind => Some(kind),
+    };
     let advertises = manifest.advertised_port().is_some()
         && group.record.component == manifest.bound_component();
-    let moves = advertises && wanted.exposure.is_some() && on_nodes(before) != on_nodes(wanted);
+    let moves = advertises && wanted.exposure.is_some() && port(before) != port(wanted);
     tls.into_iter()
         .chain(moves.then(|| "exposure".to_owned()))
         .collect()

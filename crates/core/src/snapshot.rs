@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::ExposureType;
+use backlot_api::tls_route::TlsRoute;
 use backlot_api::{Database, DatabaseClass, Shared, labels};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::result::{CanDisruptOutput, MembershipOutput};
@@ -102,6 +103,8 @@ pub struct Objects {
     pub binding: Option<Shared<Secret>>,
     /// Services.
     pub services: Vec<Shared<Service>>,
+    /// Routes of a Gateway to them. They are looked for only when a Service says that it has one; `None` until they are known.
+    pub tls_routes: Option<Vec<Shared<TlsRoute>>>,
     /// EndpointSlices that the operator writes.
     pub slices: Vec<Shared<EndpointSlice>>,
     /// Disruption budgets.
@@ -165,12 +168,27 @@ pub struct ExposurePolicy {
     pub annotation_prefix: String,
     /// More annotations of every load balancer's Service.
     pub annotations: BTreeMap<String, String>,
+    /// Who takes a `TLSRoute`.
+    pub gateway: Gateway,
+}
+
+/// A listener with `protocol: TLS` and `tls.mode: Passthrough`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Gateway {
+    /// Namespace of its Gateway.
+    pub namespace: String,
+    /// Name of that; empty when there is none.
+    pub name: String,
+    /// Its port, which clients connect to.
+    pub port: u16,
 }
 
 impl ExposurePolicy {
     /// Whether a Database may be exposed so.
     pub fn allows(&self, kind: ExposureType) -> bool {
-        !self.domain.is_empty() && self.types.contains(&kind)
+        let has_way = kind != ExposureType::TLSRoute || !self.gateway.name.is_empty();
+        !self.domain.is_empty() && self.types.contains(&kind) && has_way
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use backlot_api::tls_route::TlsRoute;
 use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
     Operation, VolumeSnapshot, labels,
@@ -38,6 +39,10 @@ pub struct Caches {
     pub secrets: Arc<Cache<Secret>>,
     /// Services.
     pub services: Arc<Cache<Service>>,
+    /// Routes of a Gateway; they are watched once `tls_routes_needed` was told.
+    pub tls_routes: Arc<Cache<TlsRoute>>,
+    /// Told when a Service has one.
+    pub tls_routes_needed: Arc<tokio::sync::Notify>,
     /// Endpoint slices.
     pub slices: Arc<Cache<EndpointSlice>>,
     /// Disruption budgets.
@@ -89,6 +94,8 @@ impl Default for Caches {
                 ..Rules::whole(ours).slimmed(slim_secret)
             }),
             services: Cache::new(Rules::whole(ours).slimmed(slim_service)),
+            tls_routes: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
+            tls_routes_needed: Arc::default(),
             slices: Cache::new(Rules::whole(ours).slimmed(slim_slice)),
             budgets: Cache::new(Rules::whole(ours).slimmed(slim_budget)),
             policies: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),

@@ -268,6 +268,30 @@ mod tests {
     }
 
     #[test]
+    fn everybody_gets_a_second_key_for_a_rotation_also_who_comes_amid_it() {
+        let order = |is_new, other_keys, members: &[&str]| SecretOrder {
+            is_new,
+            other_keys,
+            cluster_uid: "u".into(),
+            members: members.iter().map(|it| (*it).to_owned()).collect(),
+            ..SecretOrder::default()
+        };
+        let mut all = BTreeMap::new();
+        for order in [
+            order(true, false, &["x-0"]),
+            order(false, true, &[]),
+            order(false, false, &["x-1"]),
+        ] {
+            all.extend(fill(&order, &all).unwrap());
+        }
+        assert_eq!(all.len(), 16);
+        for (key, value) in all.iter().filter(|it| !it.0.starts_with(OTHER)) {
+            assert_ne!(all[&format!("{OTHER}{key}")], *value);
+        }
+        assert_eq!(fill(&order(false, true, &[]), &all).unwrap().len(), 0);
+    }
+
+    #[test]
     fn a_secret_without_its_ca_is_an_error_and_not_a_new_ca() {
         let order = SecretOrder {
             name: "x".into(),

@@ -6,7 +6,7 @@ use backlot_api::{Database, Shared, labels};
 use backlot_core::class::{self, Recorded};
 use backlot_core::names;
 use backlot_core::snapshot::{Answers, Objects, Snapshot, belongs_to, label};
-use backlot_kubeio::cache::{Cache, Key};
+use backlot_kubeio::cache::{Cache, FirstList, Key};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -37,10 +37,21 @@ impl Caches {
             let volume = self.volumes.get(&Key::global(&name))?;
             Some((name, volume.into()))
         });
+        let services = of(&self.services, key);
+        if services
+            .iter()
+            .any(|it| it.annotations().contains_key(labels::GATEWAY))
+        {
+            self.tls_routes_needed.notify_one();
+        }
+        // Where they cannot be listed there are none of ours, and a write says why.
+        let lists = ["", &key.namespace].map(|scope| self.tls_routes.first_list(scope));
+        let has_routes = lists.contains(&FirstList::Arrived) || lists.contains(&FirstList::Refused);
         Objects {
+            tls_routes: has_routes.then(|| of(&self.tls_routes, key)),
             secret: secret(&names::cluster_secret(&key.name)),
             binding: secret(&names::binding_secret(&key.name)),
-            services: of(&self.services, key),
+            services,
             slices: of(&self.slices, key),
             budgets: of(&self.budgets, key),
             pods: of(&self.pods, key),

@@ -86,7 +86,7 @@ pub async fn reconcile<A: Agents>(
     operator.seen_epoch.raise(views::seen_epoch(&snapshot));
     operations::add_finished(operator, key, &mut snapshot);
     // Pure, but for questions to members.
-    let Decision { plan, is_final } = decide(operator, key, &mut snapshot).await;
+    let Decision { plan, is_final } = Box::pin(decide(operator, key, &mut snapshot)).await;
     let waits =
         plan.events.is_empty() && keep_texts(operator, key, &stored, &mut snapshot.database);
     let rests = |activity: &Activity| activity.kind == ActivityKind::Paused;
@@ -106,7 +106,7 @@ pub async fn reconcile<A: Agents>(
     }
     events::tell(operator, key, &stored, &recorded).await;
     // Writes objects, gives views, asks for operations.
-    let written = write(operator, key, &recorded).await;
+    let written = Box::pin(write(operator, key, &recorded)).await;
     let again = tell_members(operator, key, &snapshot, &recorded).await?;
     written?;
     let rest = if is_settled { settled(key) } else { UNSETTLED };

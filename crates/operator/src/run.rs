@@ -105,6 +105,7 @@ pub async fn run_with(
     tokio::spawn(async move { axum::serve(listener, server::app(observed)).await });
     keep(&client, &scopes, &caches, &queues);
     keep_backups(&client, &settings, &caches, &queues);
+    keep_tls_routes(&client, &settings, &caches, &queues);
     while !caches.are_ready(&scopes) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -223,6 +224,19 @@ fn moved(pod: &Key) -> Option<Key> {
     let (namespace, name) = names::moved(&pod.name)?;
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Some(Key { namespace, name })
+}
+
+/// Watches routes of Gateways from when there is one: most clusters have no such kind.
+fn keep_tls_routes(client: &Client, settings: &Settings, caches: &Caches, queues: &Queues) {
+    let (client, scopes, caches) = (client.clone(), settings.scopes(), caches.clone());
+    let databases = Arc::clone(&queues.databases);
+    tokio::spawn(async move {
+        caches.tls_routes_needed.notified().await;
+        for scope in scopes {
+            let touched = touching(&[&databases]);
+            watch_kind(&client, &scope, ours(), &caches.tls_routes, touched);
+        }
+    });
 }
 
 /// Watches what backups need. Databases go on without it, also where its definitions are not installed.

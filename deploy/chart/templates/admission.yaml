@@ -16,7 +16,7 @@ spec:
   matchConstraints:
     resourceRules:
       - operations: [CREATE, UPDATE, DELETE]
-        apiGroups: ["", cert-manager.io, discovery.k8s.io, networking.k8s.io, policy, snapshot.storage.k8s.io]
+        apiGroups: ["", cert-manager.io, discovery.k8s.io, gateway.networking.k8s.io, networking.k8s.io, policy, snapshot.storage.k8s.io]
         apiVersions: ["*"]
         resources:
           - certificaterequests
@@ -29,6 +29,7 @@ spec:
           - pods/resize
           - secrets
           - services
+          - tlsroutes
           - volumesnapshots
       - operations: [CREATE, UPDATE, DELETE]
         apiGroups: [backlot.dev]
@@ -103,6 +104,11 @@ spec:
       expression: >-
         request.resource.resource != 'certificaterequests' || object == null ||
         (!dyn(object).spec.?isCA.orValue(false) && dyn(object).spec.usages == ['digital signature', 'server auth'])
+    - message: The operator's routes have names of their own namespace, and lead nowhere else.
+      expression: >-
+        request.resource.resource != 'tlsroutes' || object == null ||
+        (dyn(object).spec.hostnames.all(host, host.endsWith('.' + request.namespace + '.{{ .Values.exposure.domain }}')) &&
+          dyn(object).spec.rules.all(rule, rule.backendRefs.all(backend, !backend[?'namespace'].hasValue())))
     # With externalIPs a Service would get the traffic to any address.
     - message: The operator's Services are of the types that the value exposure allows, without externalIPs.
       expression: >-

@@ -44,6 +44,10 @@ Backlot's label only; what it writes is narrowed further by admission.yaml. */ -
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create]
+# Also without a Gateway: what was made for an earlier one is removed.
+- apiGroups: [gateway.networking.k8s.io]
+  resources: [tlsroutes]
+  verbs: [get, list, watch, delete{{ if .Values.exposure.gateway.name }}, create, patch{{ end }}]
 {{- if .Values.certManager }}
 - apiGroups: [cert-manager.io]
   resources: [certificaterequests]

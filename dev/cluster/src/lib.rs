@@ -26,7 +26,7 @@ use machine::requirements;
 use machine::slots::running;
 
 pub use arguments::Arguments;
-pub use layout::{Layout, Node, cache, checkout};
+pub use layout::{CONTROL_PLANE, Layout, Node, cache, checkout};
 pub use local::{down, up};
 pub use programs::control_plane::Options;
 pub use programs::images::{ctr, on_every_node};

@@ -3,6 +3,7 @@
 use std::fs::read_to_string;
 
 use backlot_standard::operation::Act;
+use backlot_standard::rotation::{self, RotationView};
 use backlot_standard::sealed::Sealed;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::tls::{Stage, TlsView};
@@ -206,4 +207,49 @@ fn a_file_that_is_read_at_a_start_only_is_confirmed_after_a_restart() {
         serves(&member, certificate);
         assert!(member.status().config.pending_restart.is_empty());
     }
+}
+
+#[test]
+fn a_step_of_a_rotation_counts_when_its_files_are_there_and_the_engine_has_them() {
+    let mut member = TestMember::new(&[
+        "render",
+        "prepare",
+        "found",
+        "health",
+        "role",
+        "rotate-secret",
+    ]);
+    let refuse = r#"result "{\"error\": {\"code\": \"No\", \"message\": \"$(cat $DB_SECRETS/admin/next)\"}}"; exit 31"#;
+    member.behave("rotate-secret", refuse);
+    member.start_founded();
+    let names = vec!["admin".to_owned()];
+    let read = |name: &str, version: &str| match version {
+        "next" => Some(b"the-next-one".to_vec()),
+        _ => std::fs::read(member.path(&format!("backlot/credentials/{name}/{version}"))).ok(),
+    };
+    let digest = rotation::digest(member.authority.pem().as_bytes(), &names, read);
+    let phase = Some("add".to_owned());
+    member.show(&ClusterView {
+        rotation: Some(RotationView {
+            phase,
+            names,
+            digest,
+        }),
+        ..view(3, true)
+    });
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    assert_eq!(member.calls("rotate-secret").len(), 0);
+    std::fs::write(
+        member.path("backlot/credentials/admin/next"),
+        "the-next-one",
+    )
+    .unwrap();
+    let error = || member.status().config.rotation.map(|it| it.error);
+    member.wait("a refusal", || {
+        error()
+            .flatten()
+            .is_some_and(|it| it.contains("No: [secret]"))
+    });
+    member.behave("rotate-secret", "exit 0");
+    member.wait("it is done", || error() == Some(None));
 }

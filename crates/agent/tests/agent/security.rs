@@ -195,6 +195,23 @@ fn a_renewed_identity_is_taken_up_without_a_restart() {
         200
     );
     assert_eq!(member.engine(), engine);
+
+    // A connection that is open ends with the authority of its certificate.
+    let old = member.authority.issue(&names::operator(UID), false);
+    let mut kept = Client::new(&renewed, Some(old), member.port)
+        .open()
+        .unwrap();
+    let mut is_answered = || {
+        let mut text = [0; 8192];
+        let asked =
+            std::io::Write::write_all(&mut kept, b"GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n");
+        let read = asked.and_then(|()| std::io::Read::read(&mut kept, &mut text));
+        read.is_ok() && text.starts_with(b"HTTP/1.1 200")
+    };
+    assert!(is_answered() && is_answered());
+    std::fs::write(member.path("backlot/identity/ca.crt"), renewed.pem()).unwrap();
+    assert_eq!(operator.get("/v1/status").unwrap().status, 200);
+    assert!(!is_answered());
 }
 
 /// Connections from many addresses that say nothing.

@@ -27,7 +27,7 @@ pub(crate) use pod::{container_security, pod_security, resources};
 pub(crate) use secret::empty_order;
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
 pub use service::{Endpoint, budget, services, slice};
-pub(crate) use service::{has_leader, member_service};
+pub(crate) use service::{has_leader, member_service, tls_route};
 pub use volume::claim;
 
 /// Kinds of objects that the operator writes.
@@ -43,6 +43,8 @@ pub enum Kind {
     Secret,
     /// Service.
     Service,
+    /// `TLSRoute` of the Gateway API.
+    TlsRoute,
     /// EndpointSlice.
     Slice,
     /// `PodDisruptionBudget`.
@@ -62,6 +64,7 @@ impl Kind {
             Self::Volume => ApiResource::erase::<PersistentVolume>(&()),
             Self::Secret => ApiResource::erase::<Secret>(&()),
             Self::Service => ApiResource::erase::<Service>(&()),
+            Self::TlsRoute => ApiResource::erase::<backlot_api::tls_route::TlsRoute>(&()),
             Self::Slice => ApiResource::erase::<EndpointSlice>(&()),
             Self::Budget => ApiResource::erase::<PodDisruptionBudget>(&()),
             Self::Policy => ApiResource::erase::<NetworkPolicy>(&()),

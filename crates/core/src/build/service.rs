@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, Object, meta};
 use crate::names;
+use crate::snapshot::Gateway;
 use crate::wanted::{Wanted, WantedComponent};
 
 /// Keeps Kubernetes from making slices of a Service's older kind of endpoints.
@@ -71,6 +72,24 @@ pub(crate) fn member_service(
     let mut body = json!({"metadata": meta(wanted), "spec": spec});
     body["metadata"]["labels"][ORDINAL] = json!(ordinal);
     Object::new(Kind::Service, names::member_service(&member.name), body)
+}
+
+/// What has a Gateway pass connections for `host` on to a port of the Service with this name.
+pub(crate) fn tls_route(
+    wanted: &Wanted,
+    gateway: &Gateway,
+    (name, port): (&str, u16),
+    host: &str,
+) -> Object {
+    let parent =
+        json!({"namespace": gateway.namespace, "name": gateway.name, "port": gateway.port});
+    let rule = json!({"backendRefs": [{"name": name, "port": port}]});
+    let spec = json!({"parentRefs": [parent], "hostnames": [host], "rules": [rule]});
+    Object::new(
+        Kind::TlsRoute,
+        name,
+        json!({"metadata": meta(wanted), "spec": spec}),
+    )
 }
 
 /// Whether applications must find a leader.

@@ -3,10 +3,12 @@
 //!
 //! Invariant: nothing is opened before the mode of TLS is in force, and nothing leads to members before a restore is over.
 
+mod gateway;
 mod services;
 
 use backlot_api::database::{ExposureType, GroupStatus, MemberRecord};
 use backlot_api::labels::EXPOSED;
+use backlot_standard::manifest::Port;
 use backlot_standard::request::MemberState;
 use backlot_standard::tls::Stage;
 use k8s_openapi::api::core::v1::Service;
@@ -52,6 +54,7 @@ fn kind_of(service: &Service) -> ExposureType {
     match service.spec.as_ref().and_then(|it| it.type_.as_deref()) {
         Some("LoadBalancer") => ExposureType::LoadBalancer,
         Some("NodePort") => ExposureType::NodePort,
+        _ if gateway::is_routed(service) => ExposureType::TLSRoute,
         _ => ExposureType::PodAddress,
     }
 }
@@ -68,15 +71,19 @@ fn open<'a>(snapshot: &Snapshot, wanted: &'a Wanted) -> Option<&'a WantedExposur
         .filter(|_| is_in_force || exposed(snapshot, wanted, None).is_some())
 }
 
+/// The engine's port for clients outside.
+fn outer_port(wanted: &Wanted) -> Option<&Port> {
+    let advertised = wanted.manifest.advertised_port();
+    advertised.or_else(|| wanted.bound_port())
+}
+
 /// Host and port at which clients outside reach a member, or the Database. That of a node is known when Kubernetes has chosen it.
 fn address(snapshot: &Snapshot, wanted: &Wanted, member: Option<&str>) -> Option<(String, u16)> {
     let exposure = wanted.exposure.as_ref()?;
-    let own = wanted
-        .manifest
-        .advertised_port()
-        .or_else(|| wanted.bound_port())?;
+    let own = outer_port(wanted)?;
     let port = match exposure.kind {
         ExposureType::LoadBalancer | ExposureType::PodAddress => own.port,
+        ExposureType::TLSRoute => snapshot.operator.exposure.gateway.port,
         ExposureType::NodePort => {
             let mut ports = exposed(snapshot, wanted, member)?
                 .spec
@@ -203,6 +210,9 @@ fn unreachable(
         return Some(format!(
             "Service {name} still has another type or other source ranges"
         ));
+    }
+    if kind == ExposureType::TLSRoute {
+        return gateway::unreachable(snapshot, &name);
     }
     let balancer = service
         .status

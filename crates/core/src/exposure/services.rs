@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::{ExposureType, GroupStatus};
-use backlot_api::labels::{EXPOSED, ORDINAL};
+use backlot_api::labels::{EXPOSED, GATEWAY, ORDINAL};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Member, bound, kind_of, open};
+use super::{Member, bound, gateway, kind_of, open, outer_port};
 use crate::build::{self, Kind, Object};
 use crate::plan::{Plan, Target, Write};
 use crate::snapshot::{Snapshot, annotation, label, named};
@@ -26,8 +26,18 @@ pub(crate) fn services(
     plan: &mut Plan,
 ) {
     let lets_in = !origin::is_closed(&snapshot.database, &wanted.manifest);
-    let mut all = build::services(wanted, lets_in);
+    let (mut all, mut routes) = (build::services(wanted, lets_in), vec![]);
     if let Some(exposure) = open(snapshot, wanted) {
+        let port = outer_port(wanted).filter(|_| exposure.kind == ExposureType::TLSRoute);
+        let mut route = |service: &str, member| {
+            let (gateway, host) = (
+                &snapshot.operator.exposure.gateway,
+                exposure.host_of(member),
+            );
+            routes.extend(
+                port.map(|it| build::tls_route(wanted, gateway, (service, it.port), &host)),
+            );
+        };
         let members = bound(wanted, groups);
         let mut serving = serving(snapshot, wanted, &members);
         serving.retain(|_| lets_in);
@@ -36,6 +46,7 @@ pub(crate) fn services(
             .filter(|it| it.name == names::service(&wanted.name))
         {
             expose(snapshot, service, (exposure, None), &serving);
+            route(&service.name, None);
         }
         for (group, member) in members.into_iter().filter(|_| exposure.per_member) {
             // Before the founding an engine may have no passwords yet.
@@ -47,6 +58,7 @@ pub(crate) fn services(
                 (exposure, Some(&member.name)),
                 pod.as_slice(),
             );
+            route(&service.name, Some(&member.name));
             all.push(service);
         }
     }
@@ -55,11 +67,20 @@ pub(crate) fn services(
         .services
         .iter()
         .filter(|live| all.iter().all(|it| it.name != live.name_any()));
-    plan.writes.extend(unwanted.filter_map(|it| close(it)));
-    let writes = all
-        .into_iter()
-        .filter_map(|it| keep(named(&snapshot.objects.services, &it.name), it));
-    plan.writes.extend(writes);
+    plan.writes
+        .extend(unwanted.filter_map(|it| close(snapshot, it)));
+    plan.writes.extend(all.into_iter().filter_map(|service| {
+        let live = named(&snapshot.objects.services, &service.name);
+        match live.filter(|_| routes.iter().all(|it| it.name != service.name)) {
+            Some(live) => gateway::after_removal(snapshot, live, keep(Some(live), service)),
+            None => keep(live, service),
+        }
+    }));
+    plan.writes.extend(
+        routes
+            .into_iter()
+            .filter_map(|it| gateway::keep(snapshot, it)),
+    );
 }
 
 /// For a Database of which nothing else is changed: no tenant keeps open what the installation has taken away.
@@ -67,12 +88,16 @@ pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let services = snapshot.objects.services.iter();
     services
         .filter(|it| !snapshot.operator.exposure.allows(kind_of(it)))
-        .filter_map(|it| close(it))
+        .filter_map(|it| close(snapshot, it))
         .collect()
 }
 
 /// The write that closes a Service which Backlot has exposed. That of a member has no other use.
-fn close(live: &Service) -> Option<Write> {
+fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
+    gateway::after_removal(snapshot, live, withdraw(live))
+}
+
+fn withdraw(live: &Service) -> Option<Write> {
     annotation(live, EXPOSED).filter(|_| live.metadata.deletion_timestamp.is_none())?;
     if label(live, ORDINAL).is_some() {
         let target = Target::of(Kind::Service, live);
@@ -126,6 +151,11 @@ fn expose(
             annotations.clone_from(&policy.annotations);
         }
         ExposureType::NodePort => spec["type"] = json!(exposure.kind),
+        ExposureType::TLSRoute => {
+            // external-dns takes the name from the route.
+            dns.clear();
+            annotations.insert(GATEWAY.to_owned(), policy.gateway.name.clone());
+        }
         ExposureType::PodAddress => {
             let pods = pods.iter().filter_map(|it| snapshot.objects.pod(it));
             let addresses: BTreeSet<_> = pods.filter_map(pods::address).collect();

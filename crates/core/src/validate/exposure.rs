@@ -17,6 +17,7 @@ fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     let policy = &draft.snapshot.operator.exposure;
     (!policy.allows(kind)).then(|| match &*policy.domain {
         "" => "Backlot was installed without a domain for it. Ask for the chart's value exposure.domain".to_owned(),
+        _ if policy.types.contains(&kind) => "Backlot was installed without a Gateway. Ask for the chart's value exposure.gateway".to_owned(),
         _ => format!("this installation allows {:?}", policy.types),
     })
 }
@@ -70,7 +71,7 @@ fn bad_ranges(exposure: &Exposure) -> Vec<String> {
     let (kind, ranges) = (exposure.kind, &exposure.source_ranges);
     let why = match (kind, ranges.is_empty()) {
         (ExposureType::LoadBalancer, true) => "say who may connect, e.g. [10.0.0.0/8]".to_owned(),
-        (ExposureType::NodePort | ExposureType::PodAddress, false) => {
+        (ExposureType::NodePort | ExposureType::PodAddress | ExposureType::TLSRoute, false) => {
             format!("with {kind:?} nothing would keep others out. Use a firewall, or LoadBalancer")
         }
         _ => {
@@ -107,7 +108,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     if is_on_its_way && is_widened(draft, exposure) {
         all.push("spec.exposure: members still take clear text. Leave it as it was until spec.tls.mode: Required has made the condition Encrypted true".to_owned());
     }
-    if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
+    if kind == ExposureType::TLSRoute && mode.is_none_or(|it| it == TlsMode::Disabled) {
+        all.push("spec.exposure.type: a Gateway tells Databases apart by their TLS, and this one has none. Turn it on, or choose another type".to_owned());
+    } else if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
         let or = if mode.is_some() { "Required, or " } else { "" };
         all.push(format!("spec.exposure: passwords and data would leave Kubernetes in clear text. Set spec.tls.mode to {or}Disabled if that is meant"));
     }

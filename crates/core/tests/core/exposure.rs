@@ -290,3 +290,53 @@ fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
         assert!(world.condition("Ready").starts_with("True"));
     }
 }
+
+#[test]
+fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_forgets_it() {
+    let mut world = ready(json!({}));
+    let routed = json!({"exposure": {"type": "TLSRoute", "perMember": true}});
+    world.exposure.types.push(from(json!("TLSRoute")));
+    world.edit(routed);
+    assert!(world.refusals()[0].contains("without a Gateway"));
+    world.exposure.gateway = from(json!({"namespace": "edge", "name": "door", "port": 443}));
+    world.edit(json!({"tls": {"mode": "Disabled"}}));
+    assert!(world.refusals()[0].contains("by their TLS"));
+    world.edit(json!({"tls": null}));
+    world.settle();
+    assert!(
+        world
+            .condition("Ready")
+            .contains("TLSRoute orders is not there yet")
+    );
+    world.objects.tls_routes = Some(vec![]);
+    world.settle_with_crashes(1);
+    let answer = |world: &mut World, status: &str| {
+        let conditions = ["Accepted", "ResolvedRefs"].map(|kind| {
+            json!({"type": kind, "status": status, "reason": "NotAllowedByListeners", "message": "", "lastTransitionTime": world.now})
+        });
+        for route in world.objects.tls_routes.iter_mut().flatten() {
+            route.status = from(json!({"parents": [{"conditions": conditions}]}));
+        }
+        world.settle();
+        world.condition("Ready")
+    };
+    assert!(answer(&mut world, "False").contains("refuses TLSRoute orders: NotAllowed"));
+    assert!(answer(&mut world, "True").starts_with("True"));
+    assert_eq!(world.bound("external-port").unwrap(), "443");
+    let routes = world.objects.tls_routes.take().unwrap();
+    assert_eq!(routes.len(), 4);
+    assert_eq!(routes[0].spec.hostnames, [host(&world)]);
+
+    // Another operator, which does not know the routes yet.
+    world.exposure.gateway.name.clear();
+    world.edit(json!({"paused": true}));
+    world.settle();
+    world.objects.tls_routes = Some(routes);
+    world.settle_with_crashes(1);
+    assert_eq!(world.objects.tls_routes.as_ref().unwrap().len(), 0);
+    assert!(
+        !json!(world.objects.services)
+            .to_string()
+            .contains("gateway")
+    );
+}

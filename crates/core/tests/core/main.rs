@@ -30,6 +30,7 @@ mod recovering;
 mod refusals;
 mod resizing;
 mod rolling;
+mod rotation;
 mod routes;
 mod scene;
 mod shrinking;

@@ -136,6 +136,13 @@ impl World {
             }
             Kind::Claim => put(&mut objects.claims, object, version, &meta, is_create),
             Kind::Service => put(&mut objects.services, object, version, &meta, is_create),
+            Kind::TlsRoute => put(
+                objects.tls_routes.as_mut().unwrap(),
+                object,
+                version,
+                &meta,
+                is_create,
+            ),
             Kind::Budget => put(&mut objects.budgets, object, version, &meta, is_create),
             Kind::Policy => put(&mut objects.policies, object, version, &meta, is_create),
             Kind::Slice => {
@@ -201,10 +208,26 @@ impl World {
             .members
             .iter()
             .flat_map(|member| [format!("{member}.crt"), format!("{member}.key")]);
-        let certificates = certificates.chain(["ca.key".to_owned()]);
-        for key in certificates.chain(order.passwords.keys().map(|name| format!("secret.{name}"))) {
+        let mut keys: Vec<_> = certificates
+            .chain(["ca.key", "ca.crt"].map(String::from))
+            .collect();
+        if order.other_keys || data.contains_key("other.ca.key") {
+            let own = data.keys().chain(&keys);
+            let own = own.filter(|it| !it.starts_with("secret.") && !it.starts_with("other."));
+            keys.extend(own.map(|it| format!("other.{it}")).collect::<Vec<_>>());
+        }
+        for key in keys
+            .into_iter()
+            .chain(order.passwords.keys().map(|name| format!("secret.{name}")))
+        {
+            let value = match key.rsplit_once('.') {
+                Some((holder, "crt")) if holder == "ca" || holder == "other.ca" => {
+                    format!("value-{version}-----END CERTIFICATE-----\n")
+                }
+                _ => format!("value-{version}"),
+            };
             data.entry(key)
-                .or_insert_with(|| ByteString(format!("value-{version}").into_bytes()));
+                .or_insert_with(|| ByteString(value.into_bytes()));
         }
     }
 
@@ -257,7 +280,7 @@ impl World {
                     *live = changed(live, patch, version);
                 }
             }
-            Kind::Service | Kind::Slice | Kind::Budget | Kind::Policy => {
+            Kind::Service | Kind::TlsRoute | Kind::Slice | Kind::Budget | Kind::Policy => {
                 panic!("{:?} is never patched", target.kind)
             }
         }
@@ -319,6 +342,10 @@ impl World {
                 .objects
                 .services
                 .retain(|it| it.metadata.uid.as_ref() != Some(&target.uid)),
+            Kind::TlsRoute => {
+                let routes = self.objects.tls_routes.as_mut().unwrap();
+                routes.retain(|it| it.metadata.uid.as_ref() != Some(&target.uid));
+            }
             Kind::Volume | Kind::Budget | Kind::Policy | Kind::Database => {
                 panic!("{:?} is never deleted", target.kind)
             }

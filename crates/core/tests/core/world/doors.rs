@@ -5,8 +5,10 @@ use std::convert::Infallible;
 use backlot_core::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
 use backlot_core::snapshot::UsableImage;
 use backlot_standard::accounts::AppliedAccounts;
+use backlot_standard::rotation::AppliedRotation;
 use backlot_standard::sealed::Files;
 use backlot_standard::tls::Stage;
+use backlot_standard::view::ClusterView;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
@@ -79,11 +81,7 @@ impl Shape {
 impl World {
     /// What a member finds in the sealed part of its view.
     pub fn unsealed(&self, member: &str) -> Option<Files> {
-        let view = self
-            .volumes
-            .get(&self.volume_name(member)?)?
-            .view
-            .as_ref()?;
+        let view = self.held_view(member)?;
         let key = self
             .objects
             .secret
@@ -92,6 +90,20 @@ impl World {
             .as_ref()?
             .get(&format!("{member}.key"))?;
         view.sealed.as_ref()?.open(member, &key.0)
+    }
+
+    /// The view on a member's volume.
+    pub fn held_view(&self, member: &str) -> Option<&ClusterView> {
+        self.volumes.get(&self.volume_name(member)?)?.view.as_ref()
+    }
+
+    /// A member's agent says that it has done this step of a rotation.
+    pub fn confirm(&mut self, member: &str, digest: String) {
+        let config = &mut self.agents.get_mut(member).unwrap().config;
+        config.rotation = Some(AppliedRotation {
+            digest,
+            error: None,
+        });
     }
 
     /// An entry of the Database's binding.

@@ -51,6 +51,13 @@ fn volume_of(claim: &PersistentVolumeClaim) -> Option<String> {
 }
 
 impl World {
+    pub(super) fn operator(&self) -> OperatorFacts {
+        OperatorFacts {
+            exposure: self.exposure.clone(),
+            ..operator(self.epoch)
+        }
+    }
+
     /// The claim of a member's first volume, when it is bound.
     pub fn volume_name(&self, member: &str) -> Option<String> {
         volume_of(self.objects.claim(member)?)

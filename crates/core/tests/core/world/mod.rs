@@ -87,6 +87,8 @@ pub struct World {
     pub driver: Driver,
     /// Members that an act of the operator has taken down and that are not back yet.
     pub disrupted: BTreeSet<String>,
+    /// How Databases may be reached from outside.
+    pub exposure: backlot_core::snapshot::ExposurePolicy,
     /// Epoch of the operator.
     pub epoch: u64,
     /// Operations that were delivered: `member id`.
@@ -130,6 +132,7 @@ impl World {
             class: None,
             unreachable: BTreeSet::new(),
             has_room: true,
+            exposure: operator(0).exposure,
             full: BTreeMap::new(),
             stopped: vec![],
             engine: Engine::default(),
@@ -237,7 +240,7 @@ impl World {
             objects,
             agents: agents.collect(),
             answers: Answers::default(),
-            operator: operator(self.epoch),
+            operator: self.operator(),
         }
     }
 
@@ -447,20 +450,6 @@ impl World {
     /// Steps for a while, whatever stands in the way.
     pub fn settle_with_obstacles(&mut self) {
         (0..20).for_each(|_| drop(self.step()));
-    }
-
-    /// Steps until `wanted` holds.
-    pub fn until(&mut self, what: &str, wanted: impl Fn(&Self) -> bool) {
-        for _ in 0..200 {
-            if wanted(self) {
-                return;
-            }
-            self.step();
-        }
-        panic!(
-            "never: {what}\n{}",
-            serde_json::to_string_pretty(&self.database.status).unwrap()
-        );
     }
 
     /// What a pass would do now, with its questions answered.

@@ -11,6 +11,20 @@ use serde_json::{Value, json};
 use super::{NAME, World, from};
 
 impl World {
+    /// Steps until `wanted` holds.
+    pub fn until(&mut self, what: &str, wanted: impl Fn(&Self) -> bool) {
+        for _ in 0..200 {
+            if wanted(self) {
+                return;
+            }
+            self.step();
+        }
+        panic!(
+            "never: {what}\n{}",
+            serde_json::to_string_pretty(&self.database.status).unwrap()
+        );
+    }
+
     /// What `backlot plan` would show.
     pub fn preview(&self) -> Preview {
         validate::preview(&self.snapshot()).unwrap()
