@@ -104,10 +104,13 @@ spec:
       expression: >-
         request.resource.resource != 'certificaterequests' || object == null ||
         (!dyn(object).spec.?isCA.orValue(false) && dyn(object).spec.usages == ['digital signature', 'server auth'])
-    - message: The operator's routes have names of their own namespace, and lead nowhere else.
+    - message: The operator's routes are for the chart's Gateway, and for names and Services of their own namespace.
       expression: >-
         request.resource.resource != 'tlsroutes' || object == null ||
         (dyn(object).spec.hostnames.all(host, host.endsWith('.' + request.namespace + '.{{ .Values.exposure.domain }}')) &&
+          {{- with .Values.exposure.gateway }}
+          dyn(object).spec.parentRefs.all(parent, parent.name == '{{ .name }}' && parent['namespace'] == '{{ .namespace }}' && parent.port == {{ .port }}) &&
+          {{- end }}
           dyn(object).spec.rules.all(rule, rule.backendRefs.all(backend, !backend[?'namespace'].hasValue())))
     # With externalIPs a Service would get the traffic to any address.
     - message: The operator's Services are of the types that the value exposure allows, without externalIPs.

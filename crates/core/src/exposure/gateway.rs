@@ -9,10 +9,36 @@ use kube::ResourceExt as _;
 
 use crate::build::{self, Kind, Object};
 use crate::plan::{Target, Write};
-use crate::snapshot::{Snapshot, annotation, named};
+use crate::snapshot::{ExposurePolicy, Gateway, Snapshot, annotation, named};
 
 pub(super) fn is_routed(service: &Service) -> bool {
     annotation(service, GATEWAY).is_some()
+}
+
+/// What a Service says of its route: another Gateway or domain is another way in.
+pub(super) fn mark(policy: &ExposurePolicy) -> String {
+    let Gateway {
+        namespace,
+        name,
+        port,
+    } = &policy.gateway;
+    format!("{namespace}/{name}:{port} {}", policy.domain)
+}
+
+fn removal(route: &TlsRoute) -> Write {
+    Write::Delete {
+        target: Target::of(Kind::TlsRoute, route),
+        why: "the Gateway is to lead there no more",
+    }
+}
+
+/// Removes routes of which no Service knows: one may have been made just as its Service gave it up.
+pub(super) fn strays(snapshot: &Snapshot) -> impl Iterator<Item = Write> {
+    let objects = &snapshot.objects;
+    let routes = objects.tls_routes.iter().flatten();
+    let strays =
+        routes.filter(|it| !named(&objects.services, &it.name_any()).is_some_and(is_routed));
+    strays.map(|it| removal(it))
 }
 
 /// The route of this name, if routes are known.
@@ -41,11 +67,7 @@ pub(super) fn after_removal(
         return then;
     }
     snapshot.objects.tls_routes.as_ref()?;
-    let removal = live(snapshot, &service.name_any()).map(|route| Write::Delete {
-        target: Target::of(Kind::TlsRoute, route),
-        why: "the Gateway is to lead there no more",
-    });
-    removal.or(then)
+    live(snapshot, &service.name_any()).map(removal).or(then)
 }
 
 /// Why the Gateway does not lead to the Service with this name, as far as it says.

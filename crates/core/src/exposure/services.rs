@@ -62,6 +62,7 @@ pub(crate) fn services(
             all.push(service);
         }
     }
+    plan.writes.extend(gateway::strays(snapshot));
     let unwanted = snapshot
         .objects
         .services
@@ -85,10 +86,16 @@ pub(crate) fn services(
 
 /// For a Database of which nothing else is changed: no tenant keeps open what the installation has taken away.
 pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
-    let services = snapshot.objects.services.iter();
+    let (services, policy) = (
+        snapshot.objects.services.iter(),
+        &snapshot.operator.exposure,
+    );
+    let is_elsewhere =
+        |it: &Service| annotation(it, GATEWAY).is_some_and(|it| it != gateway::mark(policy));
     services
-        .filter(|it| !snapshot.operator.exposure.allows(kind_of(it)))
+        .filter(|it| !policy.allows(kind_of(it)) || is_elsewhere(it))
         .filter_map(|it| close(snapshot, it))
+        .chain(gateway::strays(snapshot))
         .collect()
 }
 
@@ -154,7 +161,7 @@ fn expose(
         ExposureType::TLSRoute => {
             // external-dns takes the name from the route.
             dns.clear();
-            annotations.insert(GATEWAY.to_owned(), policy.gateway.name.clone());
+            annotations.insert(GATEWAY.to_owned(), gateway::mark(policy));
         }
         ExposureType::PodAddress => {
             let pods = pods.iter().filter_map(|it| snapshot.objects.pod(it));

@@ -48,7 +48,16 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
 }
 
 pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
-    let why = Schedule::read(&draft.spec.rotation).err().into_iter();
+    let secret = draft.snapshot.objects.secret.as_deref();
+    let unfinished =
+        secret.and_then(|it| crate::credentials::unfinished(it, &draft.image.manifest));
+    let unfinished = unfinished.map(|name| {
+        format!("rotation: {name} is being replaced, which this image cannot finish. Members keep theirs until that is over")
+    });
+    let why = Schedule::read(&draft.spec.rotation)
+        .err()
+        .into_iter()
+        .chain(unfinished);
     why.map(|why| refuse("RotationRefused", format!("spec.{why}")))
         .collect()
 }

@@ -294,9 +294,8 @@ fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
 #[test]
 fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_forgets_it() {
     let mut world = ready(json!({}));
-    let routed = json!({"exposure": {"type": "TLSRoute", "perMember": true}});
     world.exposure.types.push(from(json!("TLSRoute")));
-    world.edit(routed);
+    world.edit(json!({"exposure": {"type": "TLSRoute", "perMember": true}}));
     assert!(world.refusals()[0].contains("without a Gateway"));
     world.exposure.gateway = from(json!({"namespace": "edge", "name": "door", "port": 443}));
     world.edit(json!({"tls": {"mode": "Disabled"}}));
@@ -328,12 +327,15 @@ fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_fo
     assert_eq!(routes[0].spec.hostnames, [host(&world)]);
 
     // Another operator, which does not know the routes yet.
-    world.exposure.gateway.name.clear();
+    world.exposure.gateway.name = "inner".into();
     world.edit(json!({"paused": true}));
     world.settle();
-    world.objects.tls_routes = Some(routes);
-    world.settle_with_crashes(1);
-    assert_eq!(world.objects.tls_routes.as_ref().unwrap().len(), 0);
+    // The second time no Service knows of them.
+    for _ in 0..2 {
+        world.objects.tls_routes = Some(routes.clone());
+        world.settle_with_crashes(1);
+        assert_eq!(world.objects.tls_routes.as_ref().unwrap().len(), 0);
+    }
     assert!(
         !json!(world.objects.services)
             .to_string()

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::labels::SET_ASIDE;
 use backlot_standard::rotation::{Method, digest};
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::world::{Fault, Shape, World};
@@ -227,4 +229,56 @@ fn a_member_that_is_added_amid_it_gets_both_keys() {
     );
     scene.world.edit(json!({"rotation": {"every": "1s"}}));
     assert!(scene.world.refusals()[0].contains("spec.rotation.every"));
+}
+
+#[test]
+fn ready_never_waits_for_a_schedule_and_no_image_comes_that_could_not_finish() {
+    let mut scene = Scene::new(Method::Overlap, &json!({}));
+    scene
+        .world
+        .edit(json!({"rotation": {"requestId": "1", "overlap": "1h"}}));
+    scene.run();
+    let image = scene.world.image.clone();
+    let mut older = Shape::Quorum.with_doors();
+    older.pinned += "-older";
+    scene.world.publish(older);
+    assert!(scene.world.refusals()[0].contains("this image cannot finish"));
+    scene.world.publish(image);
+    scene
+        .world
+        .edit(json!({"rotation": {"overlap": "0s", "every": "1d"}}));
+    scene.run();
+    assert!(
+        scene.message().ends_with("last requestId 1"),
+        "{}",
+        scene.message()
+    );
+    scene.world.now += SignedDuration::from_hours(24);
+    for _ in 0..5 {
+        scene.world.step();
+        assert!(scene.world.condition("Ready").starts_with("True"));
+    }
+    assert!(
+        scene
+            .world
+            .condition("Progressing")
+            .starts_with("True Rotating")
+    );
+}
+
+#[test]
+fn passwords_that_a_restore_in_place_has_kept_are_not_taken_for_new() {
+    let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+    world.until("there is a Secret", |it| it.objects.secret.is_some());
+    let secret = world.objects.secret.as_mut().unwrap();
+    secret
+        .annotations_mut()
+        .insert(SET_ASIDE.into(), "earlier".into());
+    world.edit(json!({"rotation": {"requestId": "1"}}));
+    world.settle();
+    assert!(
+        world
+            .condition("Ready")
+            .starts_with("False RotationRequested")
+    );
 }

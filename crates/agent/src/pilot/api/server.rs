@@ -75,13 +75,13 @@ async fn welcome(pilot: Rc<Pilot>, stream: TcpStream, place: Place, trusted: Rc<
     let stranger = peer == Peer::Nobody;
     let shown = stream.get_ref().1.peer_certificates();
     let shown = shown.and_then(|it| it.first().cloned());
-    let answer = service_fn(move |request: Request<Incoming>| {
-        // A connection does not outlast the authority of its certificate.
-        let is_known = shown.as_ref().is_none_or(|shown| {
-            let now = pilot.identity.borrow();
-            Arc::ptr_eq(&now.config, &config) || now.knows(shown)
-        });
-        let (pilot, peer) = (pilot.clone(), peer.clone());
+    // A connection does not outlast the authority of its certificate.
+    let is_known = || {
+        let now = pilot.identity.borrow();
+        Arc::ptr_eq(&now.config, &config) || shown.as_ref().is_none_or(|it| now.knows(it))
+    };
+    let answer = service_fn(|request: Request<Incoming>| {
+        let (pilot, peer, is_known) = (pilot.clone(), peer.clone(), is_known());
         async move {
             if !is_known {
                 return Err("its authority is trusted no more");
@@ -99,7 +99,13 @@ async fn welcome(pilot: Rc<Pilot>, stream: TcpStream, place: Place, trusted: Rc<
     }
     let _one = trusted.acquire().await;
     drop(place);
-    let _ = served.await;
+    let mut served = std::pin::pin!(served);
+    // A watch never ends by itself; a backup that has begun may.
+    while tokio::time::timeout(STRANGER, &mut served).await.is_err() {
+        if peer != Peer::Mover && !is_known() {
+            return;
+        }
+    }
 }
 
 /// Settings of an HTTP connection.

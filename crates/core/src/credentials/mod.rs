@@ -4,18 +4,19 @@
 //! Invariant: every step is one write of the Secret, made when all members have confirmed the files of the one before. So no two
 //! of them are more than a step apart, and each step is made to work with its neighbours.
 
+mod record;
+
 use std::collections::BTreeMap;
 
 use backlot_api::database::{GroupStatus, MemberRecord, RotationStatus};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
-use backlot_standard::rotation::{self, Method, RotationView};
+use backlot_standard::rotation::{Method, RotationView};
 use backlot_standard::sealed::OTHER;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::build::{self, Kind, SecretOrder, password_key};
@@ -23,103 +24,10 @@ use crate::plan::{Event, Plan, Target, Write, stuck, working};
 use crate::rotation::after;
 use crate::snapshot::{Snapshot, annotation, entry};
 use crate::wanted::Wanted;
-use crate::{cluster, origin};
-
-/// Entry with whom operator and agents trust; the first of them signs.
-const AUTHORITIES: &str = "ca.crt";
-const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
-
-/// How far it is. It lies in the Secret, and changes with the entries that it tells of.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Record {
-    /// Absent when none goes on.
-    phase: Option<Phase>,
-    /// The secrets that it is about, or was.
-    names: Vec<String>,
-    request_id: Option<String>,
-    /// Whether a person has asked for it.
-    is_asked: bool,
-    /// When the overlap began; afterwards, when all was over.
-    since: Option<Timestamp>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Phase {
-    /// A second authority is trusted.
-    Trust,
-    /// That one signs, and everybody has another key.
-    Switch,
-    /// The old one is trusted no more.
-    Retire,
-    Add,
-    Use,
-    /// Clients have time to read their binding.
-    Overlap,
-    Drop,
-}
-
-impl Record {
-    /// Its key in the cluster's Secret.
-    pub const ENTRY: &str = "secret.rotation.json";
-
-    fn of(secret: &Secret) -> Option<Self> {
-        serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()
-    }
-}
-
-/// Entries of the Secret to write; `None` removes one.
-type Changes = BTreeMap<String, Option<Vec<u8>>>;
-
-fn version_key(name: &str, version: &str) -> String {
-    match version {
-        "current" => password_key(name),
-        _ => password_key(&format!("{name}.{version}")),
-    }
-}
-
-fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
-    entry(secret, key).map(<[u8]>::to_vec)
-}
-
-/// The entries with [`OTHER`], by the names that they have without.
-fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
-    let entries = secret.data.iter().flatten();
-    entries.filter_map(|(key, value)| Some((key.strip_prefix(OTHER)?, &*value.0)))
-}
-
-/// The certificate of the authority that signs.
-fn signer(secret: &Secret) -> Vec<u8> {
-    let all = String::from_utf8_lossy(entry(secret, AUTHORITIES).unwrap_or_default());
-    let first = all.split_inclusive(END_OF_CERTIFICATE).next();
-    first.unwrap_or_default().into()
-}
-
-/// That, and the other one.
-fn both(secret: &Secret) -> Option<Vec<u8>> {
-    let other = bytes(secret, &format!("{OTHER}{AUTHORITIES}"))?;
-    Some([signer(secret), other].concat())
-}
-
-/// What members are to confirm, once the Secret has all that the phase needs.
-pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
-    let Record { phase, names, .. } = Record::of(secret)?;
-    let has_next = |name: &String| entry(secret, &version_key(name, "next")).is_some();
-    let (phase, names) = match phase? {
-        Phase::Trust if both(secret) != bytes(secret, AUTHORITIES) => return None,
-        Phase::Add if !names.iter().all(has_next) => return None,
-        Phase::Trust | Phase::Switch | Phase::Retire => (None, vec![]),
-        Phase::Add => (Some("add"), names),
-        Phase::Use | Phase::Overlap => (Some("use"), names),
-        Phase::Drop => (Some("drop"), names),
-    };
-    let read = |name: &str, version: &str| bytes(secret, &version_key(name, version));
-    Some(RotationView {
-        digest: rotation::digest(entry(secret, AUTHORITIES)?, &names, read),
-        phase: phase.map(str::to_owned),
-        names,
-    })
-}
+use crate::{cluster, origin, pods};
+pub use record::Record;
+use record::{AUTHORITIES, Changes, Phase, both, bytes, others, signer, version_key};
+pub(crate) use record::{unfinished, view};
 
 struct Rotation<'a> {
     snapshot: &'a Snapshot,
@@ -143,6 +51,8 @@ pub(crate) fn advance(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
         record: Record::of(secret).unwrap_or_default(),
     };
     let message = match rotation.record.phase {
+        // A restore waits for all work to end, and its mover has the keys of its start.
+        _ if rotation.is_restored() => None,
         None => rotation.begin(&mut plan),
         Some(phase) => Some(rotation.go_on(phase, &mut plan)),
     };
@@ -170,8 +80,7 @@ impl Rotation<'_> {
 
     fn tell(&self, message: String, plan: &mut Plan) -> String {
         let schedule = &self.wanted.rotation;
-        let is_asked = self.record.is_asked && self.record.phase < Some(Phase::Overlap)
-            || schedule.is_asked(self.record.request_id.as_ref());
+        let is_asked = self.record.is_asked || schedule.is_asked(self.record.request_id.as_ref());
         let reason = if is_asked {
             "RotationRequested"
         } else {
@@ -181,13 +90,29 @@ impl Rotation<'_> {
         message
     }
 
-    /// Members that have joined, and others that say something: one that starts later finds the newest files.
+    fn is_founded(&self) -> bool {
+        self.groups.iter().any(|it| it.founded)
+    }
+
+    fn is_restored(&self) -> bool {
+        let is_inherited = annotation(self.secret, labels::SET_ASIDE).is_some();
+        is_inherited && !self.is_founded()
+            || self.is_founded()
+                && origin::is_closed(&self.snapshot.database, &self.wanted.manifest)
+    }
+
+    /// Members that have joined, and others whose pods have begun: one that begins later finds the newest files.
     fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         let members = self.groups.iter().flat_map(|group| &group.members);
         members.filter(|it| match it.state {
             MemberState::Joined | MemberState::Leaving => true,
             MemberState::Left | MemberState::Dead => false,
-            _ => cluster::member_status(self.snapshot, it).is_some(),
+            _ => self
+                .snapshot
+                .objects
+                .pod(&it.name)
+                .and_then(pods::address)
+                .is_some(),
         })
     }
 
@@ -207,37 +132,33 @@ impl Rotation<'_> {
             ..Record::default()
         };
         // All is as new as can be.
-        if !self.groups.iter().any(|it| it.founded) {
-            if is_asked {
+        if !self.is_founded() {
+            if is_asked && annotation(self.secret, labels::FOUNDED).is_none() {
+                next.is_asked = false;
                 self.write(&next, Changes::new(), plan);
             }
             return None;
         }
-        if let Some(why) = self.reason_to_wait(plan) {
-            return Some(self.tell(format!("the rotation waits: {why}"), plan));
+        if let Some(why) = self.old_agent() {
+            plan.activities.push(stuck("RotationWaits", &why));
+            return Some(self.tell(why, plan));
         }
         next.phase = Some(Phase::Trust);
         let mut changes = self.without_others();
         changes.insert(AUTHORITIES.to_owned(), Some(signer(self.secret)));
         self.write(&next, changes, plan);
-        Some(self.tell("keys and passwords are replaced".to_owned(), plan))
+        Some(self.tell("a rotation begins".to_owned(), plan))
     }
 
-    fn reason_to_wait(&self, plan: &mut Plan) -> Option<&'static str> {
+    fn old_agent(&self) -> Option<String> {
         let is_old = |it: &&MemberRecord| {
             let status = cluster::member_status(self.snapshot, it);
             status.is_some_and(|it| !backlot_standard::covers(&it.standard, "0.9"))
         };
-        if let Some(MemberRecord { name, .. }) = self.members().find(is_old) {
-            let message = format!(
-                "spec.rotation: the agent of {name} is too old for it. Renew it by kubectl backlot restart {}",
-                self.wanted.name
-            );
-            plan.activities.push(stuck("RotationWaits", message));
-            return Some("an agent is too old");
-        }
-        origin::is_closed(&self.snapshot.database, &self.wanted.manifest)
-            .then_some("a restore goes on")
+        let (member, name) = (&self.members().find(is_old)?.name, &self.wanted.name);
+        Some(format!(
+            "spec.rotation: the agent of {member} is too old for it. Renew it by kubectl backlot restart {name}"
+        ))
     }
 
     fn without_others(&self) -> Changes {
@@ -272,10 +193,13 @@ impl Rotation<'_> {
             };
             format!("; not {} ({why})", it.name)
         });
-        format!(
-            "replaced: the agents' keys{replaced}{}",
-            kept.collect::<String>()
-        )
+        let request = self
+            .record
+            .request_id
+            .iter()
+            .flat_map(|it| ["; last requestId ", it]);
+        let (kept, request): (String, String) = (kept.collect(), request.collect());
+        format!("replaced: the agents' keys{replaced}{kept}{request}")
     }
 
     fn go_on(&self, phase: Phase, plan: &mut Plan) -> String {
@@ -427,6 +351,7 @@ impl Rotation<'_> {
             }
             Phase::Drop => None,
         };
+        next.is_asked &= next.phase.is_some_and(|it| it != Phase::Overlap);
         next.since = Timestamp::from_second(self.snapshot.now.as_second()).ok();
         if next.phase.is_none() {
             let message = Rotation {

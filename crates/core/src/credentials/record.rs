@@ -1,0 +1,121 @@
+//! What a rotation keeps in the cluster's Secret: how far it is, and the keys and passwords that come or go.
+
+use std::collections::BTreeMap;
+
+use backlot_standard::manifest::Manifest;
+use backlot_standard::rotation::{self, RotationView};
+use backlot_standard::sealed::OTHER;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use serde::{Deserialize, Serialize};
+
+use crate::build::password_key;
+use crate::snapshot::entry;
+
+/// Entry with whom operator and agents trust; the first of them signs.
+pub(super) const AUTHORITIES: &str = "ca.crt";
+const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
+
+/// How far it is. It lies in the Secret, and changes with the entries that it tells of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Record {
+    /// Absent when none goes on.
+    pub(super) phase: Option<Phase>,
+    /// The secrets that it is about, or was.
+    pub(super) names: Vec<String>,
+    pub(super) request_id: Option<String>,
+    /// Whether a person waits for it: until the overlap begins, or the end.
+    pub(super) is_asked: bool,
+    /// When the overlap began; afterwards, when all was over.
+    pub(super) since: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// A second authority is trusted.
+    Trust,
+    /// That one signs, and everybody has another key.
+    Switch,
+    /// The old one is trusted no more.
+    Retire,
+    Add,
+    Use,
+    /// Clients have time to read their binding.
+    Overlap,
+    Drop,
+}
+
+impl Record {
+    /// Its key in the cluster's Secret.
+    pub const ENTRY: &str = "secret.rotation.json";
+
+    pub(super) fn of(secret: &Secret) -> Option<Self> {
+        serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()
+    }
+}
+
+/// Entries of the Secret to write; `None` removes one.
+pub(super) type Changes = BTreeMap<String, Option<Vec<u8>>>;
+
+pub(super) fn version_key(name: &str, version: &str) -> String {
+    match version {
+        "current" => password_key(name),
+        _ => password_key(&format!("{name}.{version}")),
+    }
+}
+
+pub(super) fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
+    entry(secret, key).map(<[u8]>::to_vec)
+}
+
+/// The entries with [`OTHER`], by the names that they have without.
+pub(super) fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
+    let entries = secret.data.iter().flatten();
+    entries.filter_map(|(key, value)| Some((key.strip_prefix(OTHER)?, &*value.0)))
+}
+
+/// The certificate of the authority that signs.
+pub(super) fn signer(secret: &Secret) -> Vec<u8> {
+    let all = String::from_utf8_lossy(entry(secret, AUTHORITIES).unwrap_or_default());
+    let first = all.split_inclusive(END_OF_CERTIFICATE).next();
+    first.unwrap_or_default().into()
+}
+
+/// That, and the other one.
+pub(super) fn both(secret: &Secret) -> Option<Vec<u8>> {
+    let other = bytes(secret, &format!("{OTHER}{AUTHORITIES}"))?;
+    Some([signer(secret), other].concat())
+}
+
+/// What members are to confirm, once the Secret has all that the phase needs.
+pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
+    let Record { phase, names, .. } = Record::of(secret)?;
+    let has_next = |name: &String| entry(secret, &version_key(name, "next")).is_some();
+    let (phase, names) = match phase? {
+        Phase::Trust if both(secret) != bytes(secret, AUTHORITIES) => return None,
+        Phase::Add if !names.iter().all(has_next) => return None,
+        Phase::Trust | Phase::Switch | Phase::Retire => (None, vec![]),
+        Phase::Add => (Some("add"), names),
+        Phase::Use | Phase::Overlap => (Some("use"), names),
+        Phase::Drop => (Some("drop"), names),
+    };
+    let read = |name: &str, version: &str| bytes(secret, &version_key(name, version));
+    Some(RotationView {
+        digest: rotation::digest(entry(secret, AUTHORITIES)?, &names, read),
+        phase: phase.map(str::to_owned),
+        names,
+    })
+}
+
+/// A secret that is half replaced, and that an image with this manifest could not go on with.
+pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String> {
+    let record = Record::of(secret).filter(|it| it.phase.is_some())?;
+    let can = |name: &String| {
+        manifest
+            .secrets
+            .iter()
+            .any(|it| it.name == *name && it.rotation.is_some())
+    };
+    record.names.into_iter().find(|name| !can(name))
+}
