@@ -283,6 +283,7 @@ spec:
                     - LoadBalancer
                     - NodePort
                     - PodAddress
+                    - TLSRoute
                     type: string
                 required:
                 - type
@@ -463,6 +464,28 @@ spec:
                 x-kubernetes-validations:
                 - message: 'spec.restoreFrom: name a backup or a time, not both; and no backup beside a volumeSnapshot'
                   rule: '!has(self.backup) || !(has(self.time) || has(self.volumeSnapshot))'
+              rotation:
+                description: When Backlot's own keys and the passwords of the type's own users are replaced; never when absent.
+                properties:
+                  every:
+                    description: After this time, e.g. "30d".
+                    maxLength: 32
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  overlap:
+                    description: Time that clients have to read their binding again, while the old one still works; 24h when absent.
+                    maxLength: 32
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  requestId:
+                    description: At once, whenever this has a new value.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                type: object
               stopped:
                 description: Whether no member runs. Volumes and credentials stay, and it starts again as the same cluster.
                 type: boolean
@@ -1321,6 +1344,25 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              rotation:
+                description: How far `spec.rotation` is.
+                nullable: true
+                properties:
+                  keys:
+                    description: Changes with the keys between operator and agents.
+                    type: string
+                  lastRotated:
+                    description: When the last one was over.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  message:
+                    description: What goes on, or what was replaced and what was not.
+                    type: string
+                required:
+                - keys
+                - message
+                type: object
               selector:
                 description: Label selector of the members' pods, for /scale.
                 nullable: true

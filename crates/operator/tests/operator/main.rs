@@ -9,6 +9,7 @@ mod connection;
 mod crash_after_every_write;
 mod faults;
 mod hostile;
+mod issuers;
 mod nodes;
 mod other_hands;
 mod repairs;

@@ -1,0 +1,101 @@
+//! Whichever request fails on the way to a certificate of cert-manager, the one that is stored is for the key that is stored.
+
+use backlot_core::build::Kind;
+use backlot_core::keyring::{Keyring, Order, Step, Terms};
+use backlot_core::plan::{Target, Write};
+use backlot_operator::apply::Writer;
+use backlot_standard::tls::Stage;
+use backlot_testkit::api_server::ApiServer;
+use backlot_testkit::fault::{Fault, When};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Secret;
+use rcgen::{CertificateParams, CertificateSigningRequestParams, CertifiedIssuer, KeyPair};
+use serde_json::{Value, json};
+
+use crate::world::{NAME, NAMESPACE, database, from};
+
+const REQUESTS: &str = "/apis/cert-manager.io/v1/namespaces/default/certificaterequests";
+
+fn server() -> ApiServer {
+    let server = ApiServer::new();
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({
+        "group": "cert-manager.io", "scope": "Namespaced", "names": {"kind": "CertificateRequest", "plural": "certificaterequests"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    let definition = json!({"metadata": {"name": "certificaterequests.cert-manager.io"}, "spec": spec});
+    server.define(&from(definition)).unwrap();
+    let secret: Secret = from(json!({"metadata": {"name": NAME, "namespace": NAMESPACE}}));
+    server.create(&secret).unwrap();
+    server
+}
+
+/// Signs what is asked; answers how many requests there are.
+fn sign(server: &ApiServer, issuer: &CertifiedIssuer<'_, KeyPair>) -> usize {
+    let (_, all) = server.request(Method::GET, REQUESTS, "application/json", &Value::Null);
+    let all = all["items"].as_array().unwrap();
+    for request in all {
+        let text = BASE64.decode(request["spec"]["request"].as_str().unwrap()).unwrap();
+        let asked = CertificateSigningRequestParams::from_pem(str::from_utf8(&text).unwrap());
+        let status = json!({
+            "certificate": BASE64.encode(asked.unwrap().signed_by(issuer).unwrap().pem()),
+            "ca": BASE64.encode(issuer.pem()), "conditions": [{"type": "Ready", "reason": "Issued"}],
+        });
+        let path = format!("{REQUESTS}/{}", request["metadata"]["name"].as_str().unwrap());
+        server.request(Method::PATCH, &path, "application/merge-patch+json", &json!({"status": status}));
+    }
+    all.len()
+}
+
+fn requested_key(secret: &Secret) -> Option<String> {
+    let key = secret.data.as_ref()?.get(Keyring::REQUESTED_KEY)?;
+    String::from_utf8(key.0.clone()).ok()
+}
+
+fn write(secret: &Secret) -> Write {
+    let terms = Terms {
+        names: vec!["orders.default.svc".to_owned()],
+        since: Timestamp::now(),
+        duration: SignedDuration::from_hours(1),
+    };
+    let order = Box::new(Order {
+        step: Step::Issue,
+        keyring: None,
+        terms,
+        request_id: None,
+        stage: Stage::Required,
+        issuer: from(json!({"name": "house"})),
+        requested_key: requested_key(secret),
+    });
+    let target = Target::of(Kind::Secret, secret);
+    Write::Keyring { target, order }
+}
+
+#[tokio::test]
+async fn one_key_and_one_request_come_to_a_certificate() {
+    let issuer = CertifiedIssuer::self_signed(CertificateParams::default(), KeyPair::generate().unwrap()).unwrap();
+    // The key is stored; the request is looked for, made, and read; the answer is stored; the request goes.
+    for request in 1..=6 {
+        for fault in [Fault::LoseReply, Fault::Conflict, Fault::InternalError] {
+            let (server, mut first) = (server(), None);
+            let connection = server.connect();
+            connection.inject(When::Request(request), fault);
+            let secret = || server.get::<Secret>(NAMESPACE, NAME).unwrap();
+            for _ in 0..5 {
+                if Keyring::of(Some(&secret())).is_none() {
+                    let writer = Writer::new(connection.client());
+                    drop(writer.write(&database(NAME, json!({})), &write(&secret())).await);
+                    assert!(sign(&server, &issuer) <= 1, "{fault:?} at {request}");
+                    first = first.or(requested_key(&secret()));
+                }
+            }
+            assert!(connection.recorded().len() as u64 >= request);
+            let keyring = Keyring::of(Some(&secret())).unwrap();
+            assert_eq!(Some(keyring.server.key), first, "{fault:?} at {request}");
+            assert_eq!(requested_key(&secret()), None);
+        }
+    }
+}
