@@ -16,9 +16,34 @@ fn an_object_is_made_shows_drift_and_goes_only_with_consent() -> Result<()> {
         let load = Load::new(&scene, profile, &json!({}))?;
         for declared in &profile.objects {
             life(&load, declared).with_context(|| declared.spec.to_string())?;
+            if declared.spec["kind"] == "database" {
+                grants_follow(&load, declared)?;
+            }
         }
         load.database.verify(1, 20)?;
         scene.clean_up()?;
+    }
+    Ok(())
+}
+
+/// An Account is Ready just while the database is there that it has a grant for.
+fn grants_follow(load: &Load, declared: &Declared) -> Result<()> {
+    let (kubectl, database) = (&load.database.kubectl, &load.database.name);
+    let make = |kind: &str, spec| {
+        let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": kind, "metadata": {"name": "it"}, "spec": spec});
+        kubectl.apply(&object.to_string())
+    };
+    let name = &declared.spec["name"];
+    let grant = json!({"kind": "database", "name": name, "access": "Write"});
+    make("Account", json!({"database": database, "grants": [grant]}))?;
+    for _ in 0..2 {
+        make(
+            "DatabaseObject",
+            json!({"database": database, "kind": "database", "name": name, "deletionPolicy": "Delete"}),
+        )?;
+        kubectl.wait_says("account", "it", "can connect", LIMIT / 10)?;
+        kubectl.run(&["delete", "databaseobject", "it", "--timeout=120s"])?;
+        kubectl.wait_says("account", "it", "there is no", LIMIT / 10)?;
     }
     Ok(())
 }

@@ -109,6 +109,8 @@ pub struct RotationStatus {
     pub last_rotated: Option<Time>,
     /// Changes with the keys between operator and agents.
     pub keys: String,
+    /// Steps that the cluster's Secret has taken. A copy with fewer is an old one.
+    pub steps: u32,
 }
 
 /// How far members are with TLS.

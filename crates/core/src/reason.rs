@@ -85,6 +85,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
         "NameTaken",
         "RotationRequested",
         "SecretMissing",
+        "SecretOutdated",
         "SecretUnreadable",
         "SettingsNotApplied",
         "TlsChanging",

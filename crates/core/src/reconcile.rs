@@ -71,6 +71,7 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     volumes::keep(snapshot, wanted, &next, &mut plan);
     let mut encryption = Plan::default();
     let unreadable = objects::unreadable(snapshot.objects.secret.as_deref());
+    let unreadable = unreadable.or_else(|| credentials::outdated(snapshot));
     let has_keys = unreadable.is_none() && tls::advance(snapshot, wanted, &next, &mut encryption);
     plan.activities.extend(unreadable);
     // Members that have joined start by the view on their volumes.

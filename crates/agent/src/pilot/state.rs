@@ -224,6 +224,8 @@ pub struct Session {
     pub tls: Option<AppliedTls>,
     /// What `account` has done last.
     pub accounts: Option<AppliedAccounts>,
+    /// An object was changed since.
+    pub are_accounts_stale: bool,
     /// The step of a rotation that was tried last.
     pub rotation: Option<AppliedRotation>,
     /// Durability in force.

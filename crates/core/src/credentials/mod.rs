@@ -27,7 +27,7 @@ use crate::wanted::Wanted;
 use crate::{cluster, origin, pods};
 pub use record::Record;
 use record::{AUTHORITIES, Changes, Phase, both, bytes, others, signer, version_key};
-pub(crate) use record::{unfinished, view};
+pub(crate) use record::{outdated, unfinished, view};
 
 struct Rotation<'a> {
     snapshot: &'a Snapshot,
@@ -61,6 +61,7 @@ pub(crate) fn advance(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
     let over = Some(&rotation.record).filter(|it| it.phase.is_none());
     plan.rotation = message.map(|message| RotationStatus {
         message,
+        steps: rotation.record.steps,
         last_rotated: over.and_then(|it| it.since).map(Time).or(before),
         keys: crate::gates::hash(&json!(entry(secret, AUTHORITIES))),
     });
@@ -69,7 +70,11 @@ pub(crate) fn advance(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
 
 impl Rotation<'_> {
     fn write(&self, record: &Record, mut changes: Changes, plan: &mut Plan) {
-        changes.insert(Record::ENTRY.to_owned(), serde_json::to_vec(record).ok());
+        let record = Record {
+            steps: self.record.steps.saturating_add(1),
+            ..record.clone()
+        };
+        changes.insert(Record::ENTRY.to_owned(), serde_json::to_vec(&record).ok());
         let data = changes.into_iter();
         let data: BTreeMap<_, _> = data.map(|(key, it)| (key, it.map(ByteString))).collect();
         plan.writes.push(Write::Patch {

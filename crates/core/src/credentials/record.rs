@@ -7,10 +7,12 @@ use backlot_standard::rotation::{self, RotationView};
 use backlot_standard::sealed::OTHER;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::build::password_key;
-use crate::snapshot::entry;
+use crate::plan::{Activity, stuck};
+use crate::snapshot::{Snapshot, entry};
 
 /// Entry with whom operator and agents trust; the first of them signs.
 pub(super) const AUTHORITIES: &str = "ca.crt";
@@ -27,6 +29,8 @@ pub struct Record {
     pub(super) request_id: Option<String>,
     /// Whether a person waits for it: until the overlap begins, or the end.
     pub(super) is_asked: bool,
+    /// Writes of this record so far.
+    pub(super) steps: u32,
     /// When the overlap began; afterwards, when all was over.
     pub(super) since: Option<Timestamp>,
 }
@@ -105,6 +109,19 @@ pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
         digest: rotation::digest(entry(secret, AUTHORITIES)?, &names, read),
         phase: phase.map(str::to_owned),
         names,
+    })
+}
+
+/// Whether somebody has put back a copy of before a rotation. Members are not told of it: it would let revoked passwords in again.
+pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
+    let secret = snapshot.objects.secret.as_deref()?;
+    let seen = snapshot.database.status.as_ref()?.rotation.as_ref()?.steps;
+    (Record::of(secret).unwrap_or_default().steps < seen).then(|| {
+        let name = secret.name_any();
+        let message = format!(
+            "Secret {name} is a copy of before the last rotation, with passwords that the engine takes no more. Put the newest one back"
+        );
+        stuck("SecretOutdated", message)
     })
 }
 

@@ -37,7 +37,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         let mut status = stopping(previous, "Restoring", plan, generation, now);
         if aside::is_done(snapshot, restore) {
             status.cluster_uid = Some(restore.cluster_uid.clone());
-            (status.groups, status.members) = (vec![], 0);
+            (status.groups, status.members, status.rotation) = (vec![], 0, None);
         }
         return status;
     }

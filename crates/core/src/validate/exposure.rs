@@ -102,15 +102,21 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let mut all: Vec<_> = all.map(|why| format!("spec.exposure.{why}")).collect();
     let tls = tls::wanted(draft);
     let mode = tls.as_ref().map(|it| it.mode);
+    // `spec.tls` has a mistake of its own, and says nothing yet.
+    let is_unknown = mode.is_none() && draft.image.manifest.tls.is_some();
     let is_on_its_way = tls.is_some_and(|it| {
         it.mode == TlsMode::Required && !crate::tls::is_in_force(draft.snapshot, &it)
     });
     if is_on_its_way && is_widened(draft, exposure) {
         all.push("spec.exposure: members still take clear text. Leave it as it was until spec.tls.mode: Required has made the condition Encrypted true".to_owned());
     }
-    if kind == ExposureType::TLSRoute && mode.is_none_or(|it| it == TlsMode::Disabled) {
+    let is_clear = !is_unknown && draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required);
+    if kind == ExposureType::TLSRoute
+        && !is_unknown
+        && mode.is_none_or(|it| it == TlsMode::Disabled)
+    {
         all.push("spec.exposure.type: a Gateway tells Databases apart by their TLS, and this one has none. Turn it on, or choose another type".to_owned());
-    } else if draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required) {
+    } else if is_clear {
         let or = if mode.is_some() { "Required, or " } else { "" };
         all.push(format!("spec.exposure: passwords and data would leave Kubernetes in clear text. Set spec.tls.mode to {or}Disabled if that is meant"));
     }

@@ -342,3 +342,10 @@ fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_fo
             .contains("gateway")
     );
 }
+
+#[test]
+fn a_mistake_in_tls_is_no_reason_to_advise_clear_text() {
+    let mut world = ready(balancer());
+    world.edit(json!({"tls": {"duration": "1s"}}));
+    assert_eq!(world.refusals().len(), 1, "{:?}", world.refusals());
+}

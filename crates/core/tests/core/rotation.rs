@@ -186,6 +186,13 @@ fn all_is_replaced_step_by_step_and_the_old_password_ends_with_its_overlap() {
     scene.world.edit(json!({"rotation": null}));
     scene.run();
     assert_eq!(scene.secret(), after);
+
+    for (data, ready) in [(before, "False SecretOutdated"), (after, "True")] {
+        scene.world.objects.secret.as_mut().unwrap().data = Some(data);
+        scene.world.settle();
+        assert!(scene.world.condition("Ready").starts_with(ready));
+        assert_eq!(scene.world.plan().view.is_some(), ready == "True");
+    }
 }
 
 #[test]

@@ -26,7 +26,8 @@ fn server() -> ApiServer {
         "group": "cert-manager.io", "scope": "Namespaced", "names": {"kind": "CertificateRequest", "plural": "certificaterequests"},
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
     });
-    let definition = json!({"metadata": {"name": "certificaterequests.cert-manager.io"}, "spec": spec});
+    let definition =
+        json!({"metadata": {"name": "certificaterequests.cert-manager.io"}, "spec": spec});
     server.define(&from(definition)).unwrap();
     let secret: Secret = from(json!({"metadata": {"name": NAME, "namespace": NAMESPACE}}));
     server.create(&secret).unwrap();
@@ -38,14 +39,24 @@ fn sign(server: &ApiServer, issuer: &CertifiedIssuer<'_, KeyPair>) -> usize {
     let (_, all) = server.request(Method::GET, REQUESTS, "application/json", &Value::Null);
     let all = all["items"].as_array().unwrap();
     for request in all {
-        let text = BASE64.decode(request["spec"]["request"].as_str().unwrap()).unwrap();
+        let text = BASE64
+            .decode(request["spec"]["request"].as_str().unwrap())
+            .unwrap();
         let asked = CertificateSigningRequestParams::from_pem(str::from_utf8(&text).unwrap());
         let status = json!({
             "certificate": BASE64.encode(asked.unwrap().signed_by(issuer).unwrap().pem()),
             "ca": BASE64.encode(issuer.pem()), "conditions": [{"type": "Ready", "reason": "Issued"}],
         });
-        let path = format!("{REQUESTS}/{}", request["metadata"]["name"].as_str().unwrap());
-        server.request(Method::PATCH, &path, "application/merge-patch+json", &json!({"status": status}));
+        let path = format!(
+            "{REQUESTS}/{}",
+            request["metadata"]["name"].as_str().unwrap()
+        );
+        server.request(
+            Method::PATCH,
+            &path,
+            "application/merge-patch+json",
+            &json!({"status": status}),
+        );
     }
     all.len()
 }
@@ -76,7 +87,9 @@ fn write(secret: &Secret) -> Write {
 
 #[tokio::test]
 async fn one_key_and_one_request_come_to_a_certificate() {
-    let issuer = CertifiedIssuer::self_signed(CertificateParams::default(), KeyPair::generate().unwrap()).unwrap();
+    let issuer =
+        CertifiedIssuer::self_signed(CertificateParams::default(), KeyPair::generate().unwrap())
+            .unwrap();
     // The key is stored; the request is looked for, made, and read; the answer is stored; the request goes.
     for request in 1..=6 {
         for fault in [Fault::LoseReply, Fault::Conflict, Fault::InternalError] {
@@ -87,7 +100,11 @@ async fn one_key_and_one_request_come_to_a_certificate() {
             for _ in 0..5 {
                 if Keyring::of(Some(&secret())).is_none() {
                     let writer = Writer::new(connection.client());
-                    drop(writer.write(&database(NAME, json!({})), &write(&secret())).await);
+                    drop(
+                        writer
+                            .write(&database(NAME, json!({})), &write(&secret()))
+                            .await,
+                    );
                     assert!(sign(&server, &issuer) <= 1, "{fault:?} at {request}");
                     first = first.or(requested_key(&secret()));
                 }

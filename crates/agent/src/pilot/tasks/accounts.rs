@@ -1,4 +1,4 @@
-//! Tells the running engine its accounts: after every start, when they change, and when it begins or ceases to take writes.
+//! Tells the running engine its accounts: after every start, when they or objects change, and when it begins or ceases to take writes.
 //!
 //! Invariant: an account that is refused is tried again for ever, and holds up neither others nor settings.
 
@@ -29,8 +29,10 @@ pub async fn keep(pilot: Rc<Pilot>) {
     let wanted_now = || wanted(&pilot.state.borrow(), image);
     loop {
         changed.borrow_and_update();
-        let is_due =
-            |it: &AppliedAccounts| pilot.state.borrow().session.accounts.as_ref() != Some(it);
+        let is_due = |it: &AppliedAccounts| {
+            let session = &pilot.state.borrow().session;
+            session.are_accounts_stale || session.accounts.as_ref() != Some(it)
+        };
         let Some(wanted) = wanted_now().filter(is_due) else {
             let _ = changed.changed().await;
             continue;
@@ -72,6 +74,7 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
         )
     };
     let before = run();
+    pilot.update_session(|session| session.are_accounts_stale = false);
     let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, Reason::Config);
     call.params
         .insert("writable".to_owned(), wanted.writable.into());

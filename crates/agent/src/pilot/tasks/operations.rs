@@ -159,7 +159,12 @@ async fn answer(
         params: request.params.clone(),
         founding: false,
     };
-    answered(report, pilot.call(&call).await)
+    let outcome = pilot.call(&call).await;
+    // Grants go with their object, and may wait for it.
+    if verb == Verb::Object && call.params.get("act").is_some_and(|it| it != "read") {
+        pilot.update_session(|session| session.are_accounts_stale = true);
+    }
+    answered(report, outcome)
 }
 
 /// The report of what was done at once.
