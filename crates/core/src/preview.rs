@@ -349,12 +349,9 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
         }
         found.into_iter().for_each(&mut note);
     }
+    let class = |it: &Wanted| text(it.storage_class.as_ref());
     let others = [
-        differ(
-            "StorageClass",
-            text(before.storage_class.as_ref()),
-            text(wanted.storage_class.as_ref()),
-        ),
+        differ("StorageClass", class(before), class(wanted)),
         differ("durability", level(before), level(wanted)),
         differ("TLS", tls(before), tls(wanted)),
         differ("rotation", rotation(before), rotation(wanted)),

@@ -1359,9 +1359,15 @@ spec:
                   message:
                     description: What goes on, or what was replaced and what was not.
                     type: string
+                  steps:
+                    description: Steps that the cluster's Secret has taken. A copy with fewer is an old one.
+                    format: uint32
+                    minimum: 0.0
+                    type: integer
                 required:
                 - keys
                 - message
+                - steps
                 type: object
               selector:
                 description: Label selector of the members' pods, for /scale.

@@ -135,6 +135,12 @@ pub struct Pilot {
 }
 
 impl Pilot {
+    /// Whom it trusts by the newest files, as `ca.crt` has them.
+    fn authorities(&self) -> Vec<u8> {
+        tls::refresh(&self.identity);
+        self.identity.borrow().authorities.clone()
+    }
+
     /// File of the volume's lock; a member without a volume has none.
     pub fn lock(&self) -> Option<PathBuf> {
         self.is_volume

@@ -13,7 +13,6 @@ use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
 use crate::pilot::Pilot;
-use crate::pilot::api::tls;
 use crate::pilot::state::fresh;
 use crate::pilot::verb::request::Call;
 use crate::pilot::verb::secrets;
@@ -73,10 +72,9 @@ fn due(pilot: &Pilot) -> Option<Due> {
 }
 
 fn has_files(pilot: &Pilot, view: &RotationView) -> bool {
-    tls::refresh(&pilot.identity);
     let folder = pilot.settings.paths.at(layout::CREDENTIALS_DIR);
     let read = |name: &str, version: &str| std::fs::read(folder.join(name).join(version)).ok();
-    let own = rotation::digest(&pilot.identity.borrow().authorities, &view.names, read);
+    let own = rotation::digest(&pilot.authorities(), &view.names, read);
     own == view.digest && !pilot.state.borrow().view_unsaved
 }
 

@@ -146,26 +146,7 @@ impl World {
             Kind::Budget => put(&mut objects.budgets, object, version, &meta, is_create),
             Kind::Policy => put(&mut objects.policies, object, version, &meta, is_create),
             Kind::Slice => {
-                let epoch = |text: &str| {
-                    text.split('.')
-                        .map(|n| n.parse().unwrap())
-                        .collect::<Vec<u64>>()
-                };
-                let live = objects
-                    .slices
-                    .iter()
-                    .find(|slice| slice.name_any() == object.name);
-                if let Some(before) = live.and_then(|slice| annotation(slice, labels::ROUTE_EPOCH))
-                {
-                    let after = object.body["metadata"]["annotations"][labels::ROUTE_EPOCH]
-                        .as_str()
-                        .unwrap();
-                    assert!(
-                        epoch(after) >= epoch(before),
-                        "route {} goes back to {after}",
-                        object.name
-                    );
-                }
+                check_epoch(objects, object);
                 put(&mut objects.slices, object, version, &meta, is_create);
             }
             Kind::Secret => {
@@ -491,5 +472,28 @@ impl World {
         }
         assert_eq!(names::cluster_secret(NAME), "orders-cluster");
         true
+    }
+}
+
+/// No route goes back to an earlier leader.
+fn check_epoch(objects: &backlot_core::snapshot::Objects, object: &Object) {
+    let epoch = |text: &str| {
+        text.split('.')
+            .map(|n| n.parse().unwrap())
+            .collect::<Vec<u64>>()
+    };
+    let live = objects
+        .slices
+        .iter()
+        .find(|slice| slice.name_any() == object.name);
+    if let Some(before) = live.and_then(|slice| annotation(slice, labels::ROUTE_EPOCH)) {
+        let after = object.body["metadata"]["annotations"][labels::ROUTE_EPOCH]
+            .as_str()
+            .unwrap();
+        assert!(
+            epoch(after) >= epoch(before),
+            "route {} goes back to {after}",
+            object.name
+        );
     }
 }
