@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: rabbitmq
 version: 3.10.8
 components:
@@ -23,7 +23,7 @@ metrics:
     - {title: Connections, metric: rabbitmq_connections}
     - {title: Memory, metric: rabbitmq_process_resident_memory_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: admin}, {name: cookie}]
+secrets: [{name: app, rotation: overlap}, {name: admin, rotation: overlap}, {name: cookie}]
 binding:
   type: rabbitmq
   port: amqp
@@ -47,6 +47,25 @@ accounts:
        description: "In /, such as shop.*. Read consumes and purges, Write binds, Own declares"}
     - {kind: database, access: [Read, Write, Own],
        description: Another virtual host with all its exchanges and queues. Own makes it}
+objects:
+  vhost:
+    description: One more virtual host of the user app, whose queues are quorum queues by default
+    config:
+      max-connections: {type: integer, minimum: -1, description: Of all members; -1 is any number}
+      max-queues: {type: integer, minimum: -1, description: Most queues; -1 is any number}
+  policy:
+    description: "Settings of queues, named NAME in / or VHOST.NAME. Needs pattern and a setting"
+    config:
+      pattern: {type: string, description: Regular expression that names of queues match}
+      priority: {type: integer, description: "Of those that match, only the highest holds"}
+      message-ttl: {type: duration, description: Older messages go}
+      max-length: {type: integer, minimum: 0, description: Most messages that wait}
+      max-length-bytes: {type: bytes, description: "Most bytes that wait, also of streams"}
+      overflow: {type: string, enum: [drop-head, reject-publish],
+                 description: Whether a full queue drops its oldest message or refuses new ones}
+      delivery-limit: {type: integer, minimum: 0,
+                       description: How often a quorum queue delivers a message again}
+      dead-letter-exchange: {type: string, description: Gets the messages that go or are rejected}
 # Waiting for the other members is a start that goes on.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}]}

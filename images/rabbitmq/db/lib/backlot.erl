@@ -228,6 +228,15 @@ handle(reconfigure, Request = #{scratch := Scratch}) ->
 handle(account, #{scratch := Scratch}) ->
     {IsChanged, Refused} = backlot_accounts:keep(Scratch ++ "/accounts"),
     done(IsChanged, #{refused => Refused});
+% A broker that does not run yet will read the files as well.
+handle('rotate-secret', #{<<"params">> := #{<<"phase">> := Phase, <<"names">> := Names}}) ->
+    Stored = [backlot_secrets:store(Name) || Phase =/= <<"add">>, rabbit:is_running(),
+              Name <- Names, rabbit_auth_backend_internal:exists(Name)],
+    done(lists:member(true, Stored));
+handle(object, #{<<"params">> := Params}) ->
+    serving(),
+    {IsChanged, Output} = backlot_objects:act(Params),
+    done(IsChanged, Output);
 handle(role, _) ->
     IsWritable = is_member() andalso rabbit:is_running() andalso rabbit_alarm:get_alarms() =:= [],
     done(false, #{role => peer, writable => IsWritable});

@@ -6,12 +6,13 @@
 -module(backlot_accounts).
 -behaviour(rabbit_authn_backend).
 -behaviour(rabbit_authz_backend).
--export([boot/1, keep/1, user_login_authentication/2, user_login_authorization/2,
+-export([boot/1, keep/1, add_virtual_host/2]).
+-export([user_login_authentication/2, user_login_authorization/2,
          check_vhost_access/3, check_resource_access/4, check_topic_access/4, state_can_expire/0]).
 -include_lib("rabbit_common/include/rabbit.hrl").
 
 boot(File) ->
-    Backends = [{auth_backends, [rabbit_auth_backend_internal, ?MODULE]}],
+    Backends = [{auth_backends, [{backlot_secrets, rabbit_auth_backend_internal}, ?MODULE]}],
     ok = application:set_env([{rabbit, Backends}], [{persistent, true}]),
     persistent_term:put(?MODULE, rights(read(File))).
 
@@ -71,28 +72,22 @@ provide(Name, Grants) ->
                   || {Access, database, Host} <- Grants, not rabbit_vhost:exists(Host)]
     end.
 is_taken(Name) -> rabbit_auth_backend_internal:lookup_user(Name) =/= {error, not_found}.
-%% All members come at once; one makes it.
 virtual_host('Own', Name) ->
-    Metadata = #{description => <<>>, tags => [], default_queue_type => <<"quorum">>},
-    Add = fun() -> rabbit_vhost:add(Name, Metadata, ?INTERNAL_USER) end,
-    case global:trans({{?MODULE, Name}, self()}, Add, rabbit_nodes:all_running(), 3) of
+    case add_virtual_host(Name, #{}) of
         ok -> made;
         Error -> io_lib:format("virtual host ~s is not made yet: ~0P", [Name, Error, 10])
     end;
 virtual_host(_, Name) -> ["there is no virtual host ", Name, ": an account with Own makes it"].
+%% All members come at once; one makes it.
+add_virtual_host(Name, Marks) ->
+    Metadata = Marks#{description => <<>>, tags => [], default_queue_type => <<"quorum">>},
+    Add = fun() -> rabbit_vhost:add(Name, Metadata, ?INTERNAL_USER) end,
+    global:trans({{?MODULE, Name}, self()}, Add, rabbit_nodes:all_running(), 3).
 
 user_login_authentication(Name, Properties) ->
-    Hash = fun(Text) -> crypto:hash(sha256, Text) end,
-    Password = proplists:get_value(password, Properties, <<>>),
-    Files = [list_to_binary([os:getenv("DB_SECRETS"), "/account.", Name, Slot])
-             || is_map_key(Name, persistent_term:get(?MODULE)), not is_taken(Name),
-                Slot <- ["/a", "/b"]],
-    Known = [Hash(string:trim(Text))
-             || File <- Files, {ok, <<_, _/binary>> = Text} <- [file:read_file(File)]],
-    case lists:member(Hash(Password), Known) of
-        true -> {ok, #auth_user{username = Name, tags = [], impl = none}};
-        false -> {refused, "user '~s' - invalid credentials", [Name]}
-    end.
+    Files = [["account.", Name, Slot] || is_map_key(Name, persistent_term:get(?MODULE)),
+                                         not is_taken(Name), Slot <- ["/a", "/b"]],
+    backlot_secrets:check(Name, proplists:get_value(password, Properties, <<>>), Files).
 user_login_authorization(Name, _) -> {refused, "user '~s' - needs a password", [Name]}.
 state_can_expire() -> false.
 

@@ -52,7 +52,8 @@ define({topic_permission, User, VHost, X, Write, Read}) ->
 define({global, Name, Value}) -> rabbit_runtime_parameters:set_global(Name, Value, ?BY);
 define({parameter, VHost, Kind, Name, Value})
   when Kind =:= <<"policy">>; Kind =:= <<"operator_policy">>; Kind =:= <<"vhost-limits">> ->
-    rabbit_runtime_parameters:set_any(VHost, Kind, Name, Value, ?BY);
+    Fields = lists:keydelete(<<"backlot-id">>, 1, rabbit_data_coercion:to_proplist(Value)),
+    rabbit_runtime_parameters:set_any(VHost, Kind, Name, Fields, ?BY);
 define({exchange, Name, Type, IsDurable, AutoDelete, IsInternal, Args}) ->
     #exchange{} = rabbit_exchange:declare(Name, rabbit_exchange:check_type(Type), IsDurable,
                                           AutoDelete, IsInternal, table(Args), ?BY),

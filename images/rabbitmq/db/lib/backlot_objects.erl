@@ -1,0 +1,100 @@
+%% Virtual hosts of `app`, and policies in them, as people declare them.
+%%
+%% Invariant: the broker gives neither an id, so ours is in the object's own row and ends with it.
+%% It is written last: what has none is never dropped.
+-module(backlot_objects).
+-export([act/1]).
+-include_lib("rabbit_common/include/rabbit.hrl").
+-define(ID, <<"backlot-id">>).
+-define(BY, ?INTERNAL_USER).
+
+%% The verb: whether anything has changed, and how the object is afterwards.
+act(Params = #{<<"kind">> := Kind, <<"name">> := Name, <<"act">> := Act}) ->
+    Object = object(Kind, binary:split(Name, <<".">>)),
+    Wanted = maps:from_list([setting(binary:split(It, <<"=">>))
+                             || It <- maps:get(<<"config">>, Params, [])]),
+    Given = maps:get(<<"id">>, Params, null),
+    case {Act, Before = read(Object)} of
+        {<<"read">>, _} -> ok;
+        {<<"drop">>, {<<_, _/binary>> = Given, _}} -> ok = drop(Object);
+        {<<"drop">>, _} -> ok;
+        {<<"create">>, {Had, _}} when Had =/= <<>> -> keep(Object, Had, #{});
+        {_, {Had, _}} -> keep(Object, Had, Wanted);
+        {_, absent} -> make(Object), keep(Object, <<>>, Wanted)
+    end,
+    After = read(Object),
+    {After =/= Before, output(After, maps:keys(Wanted))}.
+output(absent, _) -> #{exists => false};
+output({Id, Values}, Keys) ->
+    Text = fun(_, Value) -> rabbit_data_coercion:to_binary(Value) end,
+    #{exists => true, id => case Id of none -> <<>>; _ -> Id end,
+      values => maps:map(Text, maps:with(Keys, Values))}.
+
+object(<<"vhost">>, [<<"/">>]) -> refuse('Reserved', "/ is the type's own virtual host");
+object(<<"vhost">>, [Host]) -> {vhost, Host};
+object(<<"policy">>, [Name]) -> {policy, <<"/">>, Name};
+object(<<"policy">>, [Host, <<_, _/binary>> = Name]) -> {policy, Host, Name};
+object(_, _) -> refuse('BadName', "name a vhost without a dot, a policy NAME or VHOST.NAME").
+setting([Key, Value]) ->
+    IsText = lists:member(Key, [<<"pattern">>, <<"overflow">>, <<"dead-letter-exchange">>]),
+    {Key, case IsText of true -> Value; false -> binary_to_integer(Value) end}.
+refuse(Code, Message) -> throw(backlot:fail(20, Code, Message)).
+
+%% Its id and settings. The id is `none` if others made it, and empty while it is being made here.
+read({vhost, Host}) ->
+    case rabbit_vhost:lookup(Host) of
+        {error, _} -> absent;
+        Row -> {maps:get(?ID, vhost:get_metadata(Row), none),
+                rabbit_data_coercion:to_map(rabbit_vhost_limit:list(Host))}
+    end;
+read({policy, Host, Name}) ->
+    case rabbit_runtime_parameters:value(Host, <<"policy">>, Name) of
+        not_found -> absent;
+        Row ->
+            {Definition, Rest} = maps:take(<<"definition">>, rabbit_data_coercion:to_map(Row)),
+            {maps:get(?ID, Rest, none),
+             maps:merge(rabbit_data_coercion:to_map(Definition), maps:remove(?ID, Rest))}
+    end.
+
+make({vhost, Host}) -> ok = backlot_accounts:add_virtual_host(Host, #{?ID => <<>>});
+make(_) -> ok.
+drop({vhost, Host}) -> rabbit_vhost:delete(Host, ?BY);
+drop({policy, Host, Name}) -> rabbit_policy:delete(Host, Name, ?BY).
+
+%% Gives it these settings, and an id if it has none.
+keep(Object = {vhost, Host}, Had, Wanted) ->
+    {Now, Limits} = read(Object),
+    Now =:= <<>> andalso rabbit_auth_backend_internal:set_permissions(
+        <<"app">>, Host, <<".*">>, <<".*">>, <<".*">>, ?BY),
+    be_of_app(Host),
+    All = maps:merge(Limits, Wanted),
+    All =:= Limits orelse taken(rabbit_vhost_limit:set(Host, maps:to_list(All), ?BY)),
+    Id = id(Had),
+    Id =:= Now orelse rabbit_misc:execute_mnesia_transaction(
+        fun() -> rabbit_vhost:update_metadata(Host, fun(It) -> It#{?ID => Id} end) end);
+keep(Object = {policy, Host, Name}, Had, Wanted) ->
+    be_of_app(Host),
+    Old = case read(Object) of {_, Values} -> Values; absent -> #{} end,
+    Defaults = #{<<"priority">> => 0, <<"apply-to">> => <<"queues">>},
+    All = maps:merge(maps:merge(Defaults, Old), Wanted),
+    Head = [<<"pattern">> | maps:keys(Defaults)],
+    Row = [{<<"definition">>, maps:to_list(maps:without(Head, All))}
+           | maps:to_list(maps:with(Head, All))],
+    All =:= Old orelse taken(rabbit_runtime_parameters:set_any(Host, <<"policy">>, Name, Row, ?BY)),
+    % The broker takes no such field, and shows none.
+    Mark = {?ID, id(Had)},
+    rabbit_misc:execute_mnesia_transaction(fun() ->
+        [It] = mnesia:wread({rabbit_runtime_parameters, {Host, <<"policy">>, Name}}),
+        Fields = lists:keystore(?ID, 1, It#runtime_parameters.value, Mark),
+        mnesia:write(rabbit_runtime_parameters, It#runtime_parameters{value = Fields}, write)
+    end).
+id(<<_, _/binary>> = Had) -> Had;
+id(_) -> binary:encode_hex(crypto:strong_rand_bytes(8)).
+taken(ok) -> ok;
+taken({error_string, Why}) -> refuse('Refused', re:replace(Why, "\\s+", " ", [global, unicode])).
+
+be_of_app(Host) ->
+    rabbit_vhost:exists(Host) orelse backlot:later(["there is no virtual host ", Host]),
+    [[{configure, <<".*">>}, {write, <<".*">>}, {read, <<".*">>}]] =:=
+        rabbit_auth_backend_internal:list_user_vhost_permissions(<<"app">>, Host) orelse
+        refuse('NotOfApp', ["app lacks rights in virtual host ", Host, ": have admin give it all"]).
