@@ -2,14 +2,14 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.apache.cassandra.auth.Permission.*;
 
 import com.fasterxml.jackson.core.type.TypeReference;
-import com.google.common.hash.*;
+import com.google.common.hash.HashCode;
 import java.io.IOException;
 import java.nio.file.*;
 import java.util.*;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.cassandra.auth.*;
 import org.apache.cassandra.config.DatabaseDescriptor;
-import org.apache.cassandra.cql3.QueryProcessor;
+import org.apache.cassandra.cql3.*;
 import org.apache.cassandra.dht.Murmur3Partitioner.LongToken;
 import org.apache.cassandra.schema.*;
 import org.apache.cassandra.service.StorageService;
@@ -25,6 +25,7 @@ public class Accounts {
       "Write", Set.of(SELECT, MODIFY), "Own", Set.of(SELECT, MODIFY, CREATE, ALTER, DROP));
   /** Nobody logs in as it. A right of it marks a keyspace that was made here, and ends with it. */
   static final String MAKER = "cassandra";
+  static final String RIGHTS = "system_auth.role_permissions";
 
   /** `on` is a keyspace, or with a dot a table, or the beginning of tables and `*`. */
   record Grant(String access, String on) {
@@ -67,18 +68,19 @@ public class Accounts {
     }
   }
 
-  /** Who is no account is left to Cassandra. */
+  /** Who is no account, and has no secret, is left to Cassandra. */
   static class Login implements IAuthenticator.SaslNegotiator {
     final IAuthenticator.SaslNegotiator ofRoles =
         DatabaseDescriptor.getAuthenticator().newSaslNegotiator(null);
-    Account account;
+    String name;
+    HashCode password;
 
     @Override
     public byte[] evaluateResponse(byte[] response) {
       byte[] challenge = ofRoles.evaluateResponse(response); // which refuses other forms
       String[] words = new String(response, UTF_8).split("\0");
-      var named = ALL.get(words[1]);
-      account = named != null && named.rights.passwords.contains(digest(words[2])) ? named : null;
+      name = words[1];
+      password = Secrets.digest(words[2]);
       return challenge;
     }
 
@@ -89,12 +91,11 @@ public class Accounts {
 
     @Override
     public AuthenticatedUser getAuthenticatedUser() {
-      return account != null ? account : ofRoles.getAuthenticatedUser();
+      if (Secrets.ROLES.contains(name)) return Secrets.login(name, password);
+      var account = ALL.get(name);
+      if (account != null && account.rights.passwords.contains(password)) return account;
+      return ofRoles.getAuthenticatedUser();
     }
-  }
-
-  static HashCode digest(String password) {
-    return Hashing.sha256().hashString(password, UTF_8);
   }
 
   /** Reads the file and the passwords. Answers whether anything was changed. */
@@ -106,14 +107,8 @@ public class Accounts {
     Clients.endSessions(gone);
     boolean changed = !gone.isEmpty();
     for (var it : wanted.entrySet()) {
-      var rights = new Rights(new HashSet<>(), it.getValue().grants);
-      for (String slot : List.of("a", "b"))
-        try {
-          String password = Files.readString(Path.of(it.getValue().directory, slot));
-          rights.passwords.add(digest(password.strip()));
-        } catch (NoSuchFileException absent) {
-          // there are two during a rotation only
-        }
+      var passwords = Secrets.passwords(Path.of(it.getValue().directory), "a", "b");
+      var rights = new Rights(passwords, it.getValue().grants);
       var account = ALL.computeIfAbsent(it.getKey(), Account::new);
       changed |= !rights.equals(account.rights);
       account.rights = rights;
@@ -124,20 +119,42 @@ public class Accounts {
   /** Members may do so at the same time: they write the same, as a keyspace has no id. */
   public static void makeKeyspaces(String[] names) throws Exception {
     Backup.awaitSchema(false); // or it would write over one that this member has not heard of
-    for (String name : names) {
-      if (Schema.instance.getKeyspaceMetadata(name) != null) continue;
-      DatabaseDescriptor.getAuthorizer().grant(AuthenticatedUser.SYSTEM_USER, Set.of(CREATE),
-          DataResource.keyspace(name), RoleResource.role(MAKER));
-      int ring = StorageService.instance.getTokenMetadata().getAllEndpoints().size();
-      var keyspace = KeyspaceMetadata.create(name, KeyspaceParams.nts("dc1", Math.min(3, ring)));
-      Restore.query(keyspace.toCqlString(false, true));
-    }
+    for (String name : names) makeKeyspace(name, false);
+  }
+
+  /** Rights come first, so that it is never there without them. */
+  public static void makeKeyspace(String name, boolean isOfApp) {
+    if (Schema.instance.getKeyspaceMetadata(name) != null) return;
+    var rights = DatabaseDescriptor.getAuthorizer();
+    var it = DataResource.keyspace(name);
+    var by = AuthenticatedUser.SYSTEM_USER;
+    rights.grant(by, Set.of(CREATE), it, RoleResource.role(MAKER));
+    if (isOfApp) rights.grant(by, it.applicablePermissions(), it, RoleResource.role("app"));
+    int ring = StorageService.instance.getTokenMetadata().getAllEndpoints().size();
+    var keyspace = KeyspaceMetadata.create(name, KeyspaceParams.nts("dc1", Math.min(3, ring)));
+    Restore.query(keyspace.toCqlString(false, true));
+  }
+
+  public static void removeKeyspace(String name) {
+    Restore.query("DROP KEYSPACE IF EXISTS " + ColumnIdentifier.maybeQuote(name));
+  }
+
+  /** When `app` got the right to drop it, which ends with it: empty if never; null without it. */
+  public static String keyspaceId(String name, boolean needsAgreement) throws Exception {
+    if (needsAgreement) Backup.awaitSchema(false, 2);
+    if (Schema.instance.getKeyspaceMetadata(name) == null) return null;
+    var rows = ofRights("SELECT writetime(permissions['DROP']) AS at FROM " + RIGHTS
+        + " WHERE role = 'app' AND resource = 'data/" + name + "'");
+    return rows.isEmpty() || !rows.one().has("at") ? "" : "" + rows.one().getLong("at");
+  }
+
+  static UntypedResultSet ofRights(String statement) {
+    return QueryProcessor.process(statement, Backup.majority("system_auth", new LongToken(0)));
   }
 
   public static List<String> madeKeyspaces() {
-    String query = "SELECT resource FROM system_auth.role_permissions WHERE role = '" + MAKER + "'";
     List<String> names = new ArrayList<>();
-    for (var row : QueryProcessor.process(query, Backup.majority("system_auth", new LongToken(0))))
+    for (var row : ofRights("SELECT resource FROM " + RIGHTS + " WHERE role = '" + MAKER + "'"))
       if (row.getString("resource").matches("data/\\w+"))
         names.add(row.getString("resource").substring("data/".length()));
     return names;

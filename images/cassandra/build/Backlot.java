@@ -79,7 +79,7 @@ public class Backlot {
         answer.put("error", "is under way");
       }
       // What was read is old later.
-      boolean isWork = line.matches("\\[\"(repair|task|decommission|removeNode|make\\w+)\".*");
+      boolean isWork = line.matches("\\[\"(repair|task|decommission|(remove|make)\\w+)\".*");
       if (call.isDone() || !isWork) CALLS.remove(line, call);
       Channels.newOutputStream(caller).write(JSON.writeValueAsBytes(answer));
     }
@@ -112,7 +112,7 @@ public class Backlot {
   static Object call(String line) throws Exception {
     Object[] words = JSON.readValue(line, Object[].class);
     if (isLoading()) return null;
-    for (Object target : List.of(new Backlot(), new Clients(), new Accounts(),
+    for (Object target : List.of(new Backlot(), new Clients(), new Accounts(), new Secrets(),
         StorageService.instance, StorageProxy.instance))
       for (var method : target.getClass().getMethods())
         if (method.getName().equals(words[0]) && method.getParameterCount() == words.length - 1) {

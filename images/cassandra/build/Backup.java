@@ -71,7 +71,11 @@ class Backup {
 
   /** A member that was away may not know all tables yet: it asks for them once a minute. */
   static void awaitSchema(boolean needsAll) throws Exception {
-    for (int tries = 0; tries < 150; tries++, Thread.sleep(1000)) {
+    awaitSchema(needsAll, 150);
+  }
+
+  static void awaitSchema(boolean needsAll, int tries) throws Exception {
+    for (; tries > 0; tries--, Thread.sleep(1000)) {
       var versions = StorageProxy.describeSchemaVersions(true);
       versions.remove(StorageProxy.UNREACHABLE);
       int ring = StorageService.instance.getTokenMetadata().getAllMembers().size();

@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: cassandra
 version: 5.0.9
 components:
@@ -23,7 +23,7 @@ metrics:
     - {title: Data on disk, metric: cassandra_stored_bytes, unit: bytes}
     - {title: Compactions that wait, metric: cassandra_pending_compactions}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: admin}, {name: peer}]
+secrets: [{name: app, rotation: overlap}, {name: admin, rotation: overlap}, {name: peer}]
 discovery: {by: address}
 binding:
   type: cassandra
@@ -45,6 +45,8 @@ accounts:
        description: "All tables of a keyspace. Own makes it, and may make, alter and drop tables"}
     - {kind: tables, access: [Read, Write], patterns: true,
        description: "A table, or all that begin alike: shop.cart_*. Without a keyspace, of app"}
+objects:
+  keyspace: {description: "One more keyspace of the user app, with as many copies as app has"}
 # The log is read again after a crash.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 120}], okExitCodes: [143]}

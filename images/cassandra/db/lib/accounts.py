@@ -7,6 +7,10 @@ from sdk import env
 FILE = "/run/db/accounts"
 
 
+def is_internal(keyspace):
+    return re.fullmatch("system(_.*)?|backlot_restore", keyspace.lower())
+
+
 def target(kind, name):
     """What the server calls the object of a grant, or a ValueError that says why there is none."""
     if kind == "tables" and "." not in name:
@@ -14,7 +18,7 @@ def target(kind, name):
     form = r"\w+\.(\w+|\w*\*)" if kind == "tables" else r"\w{1,48}"
     if not re.fullmatch(form, name, re.ASCII):
         raise ValueError(f"{kind} {name}: write KEYSPACE.TABLE, with * only at the end")
-    if re.fullmatch("system(_.*)?|backlot_restore", name.partition(".")[0].lower()):
+    if is_internal(name.partition(".")[0]):
         raise ValueError(f"{kind} {name} is of the database itself: take the grant away")
     return name
 

@@ -207,7 +207,8 @@ def render():
     rack = env["DB_SELF_ZONE"] or "rack1"
     files += [{"path": "/run/db/rackdc", "content": f"dc=dc1\nrack={rack}\n"}]
     files += [{"path": accounts.FILE, "content": dumps(accounts.wanted()[0])}]
-    done(output={"argv": argv, "env": {"MALLOC_ARENA_MAX": "2"}, "files": files})
+    variables = {"MALLOC_ARENA_MAX": "2", "DB_SECRETS": env["DB_SECRETS"]}
+    done(output={"argv": argv, "env": variables, "files": files})
 
 
 def copies():
@@ -232,7 +233,7 @@ def settle(hosts, size):
     comes when the last one is filled, one ends when the others have all: so every majority of them
     holds every write that a majority has acknowledged."""
     wanted, is_left, altered = min(3, size), size < len(hosts), []
-    made = ask("madeKeyspaces")  # for accounts
+    made = ask("madeKeyspaces")  # for accounts, or declared
     for name, now in copies().items():
         if name not in (*OWN, *made) or is_left and now <= wanted:
             continue
@@ -479,3 +480,44 @@ def account():
                 owners.setdefault(grant["on"], []).append(name)
     made, lacking = provide(owners)
     done(changed or made, {"refused": refused | lacking})
+
+
+def soon(*words):
+    """As `ask`, for verbs that are not long."""
+    answer = reply(*words)
+    if answer.get("error") == "is under way":
+        answer = reply(*words)
+    if "error" in answer:
+        later(f"{words[0]}: {answer['error']}")
+    return answer["value"]
+
+
+def rotate_secret():
+    """The server reads the files at each login, also one that lets nobody in yet."""
+    if env["DB_PARAM_PHASE"] == "add" or not ask("isNativeTransportRunning"):
+        done()
+    done(any([soon("storePassword", name) for name in env["DB_PARAM_NAMES"].split()]))
+
+
+def object():
+    """A keyspace has no settings: `settle` keeps the copies of one that is made here."""
+    import re
+
+    import accounts
+
+    name, act = env["DB_PARAM_NAME"], env["DB_PARAM_ACT"]
+    if not re.fullmatch(r"\w{1,48}", name, re.ASCII):
+        fail(20, "BadName", "the name of a keyspace has at most 48 letters, digits and _")
+    if name == "app" or accounts.is_internal(name):
+        fail(20, "Reserved", f"{name} is one of the type's own keyspaces. Choose another name")
+    if mode() != "NORMAL":
+        later("it is no member now")
+    before = soon("keyspaceId", name, True)
+    if act in ("create", "apply") and before == "":
+        fail(20, "NotOfApp", f"keyspace {name} is somebody else's: have admin GRANT ALL to app")
+    if act in ("create", "apply") and before is None:
+        soon("makeKeyspace", name, True)
+    if act == "drop" and before and before == env.get("DB_PARAM_ID"):
+        soon("removeKeyspace", name)
+    after = soon("keyspaceId", name, False)
+    done(after != before, {"exists": after is not None, "id": after})
