@@ -97,6 +97,12 @@ def patch(path, gone, entries):
     call(path, "PATCH", steps, seconds=15)
 
 
+def set_passwords(names):
+    """Of the image's own users, which have no attribute: `step` would take them for an account's.
+    The hash is a new one each time, so every member reads all users again."""
+    patch(USERS, [], {name: {"password": secret(name), HELD: [name]} for name in names})
+
+
 def admits(witness):
     with suppress(Refused):
         return call("/", login=f"{witness}:{digest(witness)}")
