@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: elasticsearch
 version: 8.19.21
 # The leader is the elected master. Without members of `master`, those of `data` are eligible.
@@ -26,7 +26,8 @@ metrics:
     - {title: Size of indices, metric: elasticsearch_indices_store_size_bytes, unit: bytes}
     - {title: Java's memory, metric: elasticsearch_jvm_memory_used_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: admin}, {name: metrics}, {name: peer}]
+secrets:
+  [{name: app, rotation: cutover}, {name: admin, rotation: cutover}, {name: metrics}, {name: peer}]
 binding:
   type: elasticsearch
   component: data
@@ -43,6 +44,16 @@ accounts:
   grants:
     - {kind: indices, access: [Read, Write, Own], patterns: true, workload: workload,
        description: "An index or alias, or a beginning and *. Own may create and delete them"}
+objects:
+  template:
+    description: A composable index template, for indices that are made afterwards
+    config:
+      index_patterns: {type: string, description: "Names with *, by commas; at first NAME-*"}
+      priority: {type: integer, minimum: 0, maximum: 1000000,
+        description: Of the templates that match an index only the highest counts}
+      number_of_shards: {type: integer, minimum: 1, maximum: 1024, description: Of each index}
+      number_of_replicas: {type: integer, minimum: 1, maximum: 8,
+        description: "Until members change; with 1, writes wait while a copy is away"}
 upgrade:
   ranges:
     - from: "8.18"

@@ -40,10 +40,11 @@ def granted(grant):
     return {"names": [name], "privileges": RIGHTS[access]}
 
 
-def wanted():
-    """Password and role by user, the roles, and by account why it gets less."""
-    users = {name: (secret(name), name) for name in ROLES}
-    users["admin"], roles, refused = (secret("admin"), "superuser"), dict(ROLES), {}
+def wanted(own):
+    """Password and role by user, the roles, and by account why it gets less. `own` tells the
+    passwords of the image's users."""
+    users = {name: (own(name), name) for name in ROLES}
+    users["admin"], roles, refused = (own("admin"), "superuser"), dict(ROLES), {}
     for name, state, *grants in map(str.split, Path(env["DB_ACCOUNTS"]).read_text().splitlines()):
         if state != "keep":
             continue
@@ -86,14 +87,24 @@ def write(path, text):
 
 def rendered():
     """For `render`, whose answer may hold no password."""
-    contents, _ = files(*wanted()[:2])
+    contents, _ = files(*wanted(secret)[:2])
     for name, text in contents.items():
         write(f"{env['DB_SCRATCH']}/{name}", text)
     return [{"path": f"{CONFIG}/{name}", "from": name} for name in contents]
 
 
+def passwords():
+    return dict(line.split(":", 1) for line in Path(CONFIG, "users").read_text().splitlines())
+
+
+def set_passwords(names):
+    users = passwords() | {name: secret(name) for name in names}
+    if users != passwords():
+        write(f"{CONFIG}/users", "".join(f"{name}:{it}\n" for name, it in users.items()))
+
+
 def keep():
-    users, roles, refused = wanted()
+    users, roles, refused = wanted(passwords().get)
     (contents, witness), deadline = files(users, roles), monotonic() + 30
     new = [name for name, text in contents.items() if Path(CONFIG, name).read_text() != text]
     for name in new:

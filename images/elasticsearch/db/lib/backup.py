@@ -22,8 +22,8 @@ from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
-from member import PORT, Busy, Refused
-from sdk import done, env, fail, later, pending, run, secret
+from member import PORT, Busy, Denied, Refused, as_admin
+from sdk import done, env, fail, later, pending, run
 
 IS_OPENSEARCH = os.path.isdir("/opt/opensearch")
 HEAD = b'["documents", "%s", 1]\n' % (b"opensearch" if IS_OPENSEARCH else b"elasticsearch")
@@ -40,11 +40,13 @@ DROPPED = re.compile(
 DELAYED = re.compile(r"index\.(blocks\.|\w+_pipeline|auto_expand|routing\.|translog\.durability)")
 
 
-def exchange(method, path, body=None, ignored=None, limit=None):
+def exchange(method, path, body=None, ignored=None, limit=None, login=None):
     """The answer as it was sent, or its first `limit` bytes. An error with the word `ignored` in it
     is an empty answer."""
-    login = b64encode(f"admin:{secret('admin')}".encode()).decode()
-    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+    if not login:
+        return as_admin(lambda it: exchange(method, path, body, ignored, limit, it))
+    token = b64encode(login.encode()).decode()
+    headers = {"Authorization": f"Basic {token}", "Content-Type": "application/json"}
     body = json.dumps(body) if isinstance(body, dict) else body
     try:
         with closing(HTTPConnection("127.0.0.1", PORT, timeout=240)) as connection:
@@ -58,6 +60,8 @@ def exchange(method, path, body=None, ignored=None, limit=None):
     if answer.status < 300:
         return content
     why = f"{answer.status} {content[:400].decode(errors='replace')}"
+    if answer.status == 401:
+        raise Denied(why)
     if ignored and ignored in why:
         return b"{}"
     raise (Busy if answer.status == 429 or answer.status > 500 else Refused)(f"{path}: {why}")

@@ -5,10 +5,11 @@ import os
 from binascii import b2a_base64
 from socket import create_connection
 
-from sdk import done, env, members, memory, report, secret, settings, table
+from sdk import done, env, members, memory, report, settings, table
 
 CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
 PORT = 9201  # the server's own, on loopback; the relay has 9200
+COPIES = "backlot-copies"  # the template `copies` as a component, for declared templates
 
 
 class Refused(Exception):
@@ -17,6 +18,29 @@ class Refused(Exception):
 
 class Busy(Refused):
     """It has no master, or too much to do."""
+
+
+class Denied(Refused):
+    """It does not take the password."""
+
+
+def login_of(name, version):
+    try:
+        with open(f"{env['DB_SECRETS']}/{name}/{version}", encoding="utf-8") as file:
+            return f"{name}:{file.read().strip()}"
+    except FileNotFoundError:
+        return None
+
+
+def as_admin(request):
+    """In a rotation the server may be a phase away, and it or the files may move on meanwhile."""
+    for version in ("current", "next", "previous", "current"):
+        try:
+            if login := login_of("admin", version):
+                return request(login)
+        except Denied:
+            pass
+    raise Denied("401 the server takes no password of admin that this member has")
 
 
 def dial(host, trusted):
@@ -33,7 +57,8 @@ def dial(host, trusted):
 def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=None):
     """The server's answer. An OSError means that there was none. Python's own clients would take
     too long to load for polls."""
-    login = login or f"admin:{secret('admin')}"
+    if not login:
+        return as_admin(lambda it: call(path, method, body, host, seconds, it, trusted))
     token = b2a_base64(login.encode(), newline=False).decode()
     text = body if isinstance(body, str) else json.dumps(body)
     head = [f"{method} {path} HTTP/1.0", f"Authorization: Basic {token}"]
@@ -51,7 +76,8 @@ def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=
         else:
             content = stream.read()
     if status[0] != "2":
-        raise (Busy if status in ("429", "503") else Refused)(f"{status} {content[:400].decode()}")
+        kind = {"401": Denied, "429": Busy, "503": Busy}.get(status, Refused)
+        raise kind(f"{status} {content[:400].decode()}")
     return json.loads(content or "{}")
 
 
