@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: mongodb
 version: 8.0.23
 components:
@@ -18,7 +18,10 @@ metrics:
     - {title: Connections, metric: mongodb_ss_connections_current}
     - {title: Cache, metric: mongodb_ss_wiredTiger_cache_bytes_currently_in_the_cache, unit: bytes}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: system}, {name: peer, generate: {length: 128}}]
+secrets:
+  - {name: app, rotation: cutover}
+  - {name: system, rotation: cutover}
+  - {name: peer, generate: {length: 128}}
 discovery: {by: name}
 binding:
   type: mongodb

@@ -100,7 +100,7 @@ def plan(admin):
 def write(admin, command, name, fields):
     majority = {"w": "majority", "wtimeout": 10000}
     if "writeConcernError" in admin.command(command, name, **fields, writeConcern=majority):
-        later("a majority does not confirm a change of accounts")
+        later("a majority does not confirm a change of users")
 
 
 def lead(admin):

@@ -18,7 +18,10 @@ def client(hosts=HERE, **options):
 
 
 def as_member(hosts=HERE, **options):
-    """As members do: this login needs no data, so it works before a member has any users."""
-    with open("/run/db/keyfile", encoding="utf-8") as key:
+    """As members do: this login needs no data, so it works before a member has any users, and
+    whichever passwords those have."""
+    # Verbs may come before `render`, and processes beside the server are not told of secrets.
+    path = f"{env['DB_SECRETS']}/peer/current" if "DB_SECRETS" in env else "/run/db/keyfile"
+    with open(path, encoding="utf-8") as key:
         login = {"username": "__system", "password": key.read().strip(), "authSource": "local"}
-    return client(hosts, serverSelectionTimeoutMS=10000, **login, **options)
+    return client(hosts, **{"serverSelectionTimeoutMS": 10000, **login, **options})

@@ -158,8 +158,7 @@ def render():
     compressor, parameters = given["wiredTigerCollectionBlockCompressor"], live()
     size, hours = parameters.pop("oplogSizeMB"), parameters.pop("oplogMinRetentionHours")
     parameters |= {
-        # Only the founder may be reached without a password, by localhost, until it has users.
-        "enableLocalhostAuthBypass": env["DB_FOUNDING"] == "true",
+        "enableLocalhostAuthBypass": False,
         "authenticationMechanisms": "SCRAM-SHA-256",
         # A member that stops waits so long for a successor, and tells clients to go elsewhere.
         "shutdownTimeoutMillisForSignaledShutdown": 5000,
@@ -201,7 +200,6 @@ def render():
         parameters["suppressNoTLSPeerCertificateWarning"] = True
     files = [
         {"path": "/run/db/mongod.conf", "content": dump(configuration)},  # JSON is YAML
-        {"path": "/run/db/metrics", "content": "${secret:system}"},
         {"path": "/run/db/keyfile", "content": "${secret:peer}"},
     ]
     from_backup = dump(env["DB_VOLUME_RESTORED"] == env["DB_FOUNDING"] == "true")
