@@ -22,7 +22,7 @@ secrets:
   - {name: app, rotation: cutover}
   - {name: system, rotation: cutover}
   - {name: peer, generate: {length: 128}}
-discovery: {by: name}
+discovery: {by: advertised, port: mongodb} # with TLS only
 binding:
   type: mongodb
   port: mongodb

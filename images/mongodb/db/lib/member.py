@@ -200,6 +200,7 @@ def render():
         parameters["suppressNoTLSPeerCertificateWarning"] = True
     files = [
         {"path": "/run/db/mongod.conf", "content": dump(configuration)},  # JSON is YAML
+        {"path": "/run/db/advertised", "content": env["DB_SELF_ADVERTISED"] + "\n"},
         {"path": "/run/db/keyfile", "content": "${secret:peer}"},
     ]
     from_backup = dump(env["DB_VOLUME_RESTORED"] == env["DB_FOUNDING"] == "true")
