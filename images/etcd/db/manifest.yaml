@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: etcd
 version: 3.4.23
 components:
@@ -26,8 +26,8 @@ metrics:
 volumes:
   - {name: data, path: /data}
 secrets:
-  - {name: app}
-  - {name: root}
+  - {name: app, rotation: cutover}
+  - {name: root, rotation: cutover}
   - {name: peer}
 binding:
   type: etcd

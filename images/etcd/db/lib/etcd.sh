@@ -25,12 +25,29 @@ field() {
   printf %s "${rest%%[!0-9]*}"
 }
 
-# login HOST: as root, for `ask`. Only a member with a quorum answers, and it then knows all that
-# was decided before. The password goes through a pipe: printf is the shell's own.
-login() {
-  token=$(printf '{"name": "root", "password": "%s"}' "$(cat "$(secret root)")" |
-    post "$1" auth/authenticate -m 4 --data-binary @- | jq -r '.token // empty')
+# credentials USER VERSION: with that version of the secret of this name, or nothing. For a pipe:
+# printf is the shell's own.
+credentials() {
+  password=$(cat "$DB_SECRETS/$1/$2") && printf '{"name": "%s", "password": "%s"}' "$1" "$password"
+}
+
+# takes HOST USER VERSION: whether that logs in. Sets `token`.
+takes() {
+  reply=$(credentials "$2" "$3" | post "$1" auth/authenticate -m 4 --data-binary @-) || :
+  token=$(printf '%s' "$reply" | jq -r '.token // empty')
   [ -n "$token" ]
+}
+was_refused() { case $reply in *'invalid user ID or password'*) ;; *) false ;; esac }
+
+# login HOST: as root, for `ask`. Only a member with a quorum answers, and it then knows all that
+# was decided before. Amid a rotation that may be another password than this member's.
+login() {
+  for which in current next previous; do
+    [ -e "$DB_SECRETS/root/$which" ] || continue
+    ! takes "$1" root $which || return 0
+    was_refused || break
+  done
+  return 1
 }
 
 # ask HOST PATH BODY: the answer, which may be an error.
