@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.9"
 engine: kafka
 version: 4.1.2
 # Without members of `controller`, those of `data` are both. The leader is the active controller.
@@ -26,7 +26,7 @@ metrics:
     - {title: Bytes read, metric: kafka_read_bytes_total, rate: true, unit: bytes}
     - {title: Partitions that lack copies, metric: kafka_under_replicated_partitions}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app}, {name: peer}]
+secrets: [{name: app, rotation: cutover}, {name: peer}]
 binding:
   type: kafka
   component: data

@@ -5,7 +5,7 @@ means that nothing was answered: what was asked for may have happened, and the c
 from binascii import a2b_base64, b2a_base64
 from io import BytesIO
 from socket import create_connection
-from ssl import PROTOCOL_TLS_CLIENT, SSLContext
+from ssl import CERT_NONE, PROTOCOL_TLS_CLIENT, SSLContext
 from struct import calcsize, pack, unpack
 
 DATA = "/data/kafka"
@@ -49,6 +49,7 @@ DeleteAcls 31 3; acls[kind:b name:s pattern:b principal:s host:s operation:b per
 DescribeConfigs 32 4; resources[kind:b name:s keys:S] synonyms:? docs:?;
   throttle:i results[error:h message:s kind:b name:s configs[name:s value:s readonly:? source:b
   sensitive:? synonyms[name:s value:s source:b] type:b doc:s]];
+SaslAuthenticate 36 2; text:s; error:h message:s text:s;
 CreatePartitions 37 3; topics[name:s count:i assignments[replicas:I]] timeout:i check:?;
   throttle:i results[name:s error:h message:s];
 IncrementalAlterConfigs 44 1; resources[kind:b name:s configs[name:s operation:b value:s]] check:?;
@@ -161,16 +162,21 @@ def by_topic(partitions):
 
 
 class Client:
-    """A connection to a member's server, which knows by the key that another member asks."""
+    """A connection to a member's server, which knows by the key that another member asks. Or to
+    a `door` for clients on this machine: its port, and whether it encrypts."""
 
-    def __init__(self, host="127.0.0.1", component="data", seconds=3):
+    def __init__(self, host="127.0.0.1", component="data", seconds=3, door=None):
         self.knows_brokers = component == "data"
         context = SSLContext(PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
-        context.load_verify_locations(KEY)
-        context.load_cert_chain(KEY)
-        plain = create_connection((host, PORTS[component]), seconds)
-        self.socket = context.wrap_socket(plain)
+        if door:
+            context.verify_mode = CERT_NONE
+        else:
+            context.load_verify_locations(KEY)
+            context.load_cert_chain(KEY)
+        port, encrypts = door or (PORTS[component], True)
+        plain = create_connection((host, port), seconds)
+        self.socket = context.wrap_socket(plain) if encrypts else plain
         self.stream = self.socket.makefile("rwb")
 
     def send(self, api, values):

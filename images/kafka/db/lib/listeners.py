@@ -13,8 +13,9 @@ STAGE, SERVER = env["DB_TLS"], f"{env['DB_SECRETS']}/tls/server.pem"
 CLEAR, ENCRYPTED = "SASL_PLAINTEXT", "SASL_SSL"
 MODULES = "org.apache.kafka.common.security"
 LOGINS = {
-    "scram-sha-512": f"{MODULES}.scram.ScramLoginModule required;",
-    "plain": MODULES + '.plain.PlainLoginModule required user_app="${secret:app}";',
+    "scram-sha-512.sasl.jaas.config": f"{MODULES}.scram.ScramLoginModule required;",
+    "plain.sasl.jaas.config": f"{MODULES}.plain.PlainLoginModule required;",
+    "plain.sasl.server.callback.handler.class": "Passwords",  # build/Passwords.java
 }
 
 
@@ -32,7 +33,7 @@ def properties(doors):
     """Their part of the server's file."""
     values = {}
     for name, (_, protocol) in doors.items():
-        own = {f"{mechanism}.sasl.jaas.config": it for mechanism, it in LOGINS.items()}
+        own = dict(LOGINS)
         if protocol == ENCRYPTED:
             own |= {"ssl.keystore.location": SERVER, "ssl.client.auth": "none"}
         values |= {f"listener.name.{name.lower()}.{key}": it for key, it in own.items()}

@@ -119,6 +119,7 @@ def render():
     if limit:  # refused here, at a restart, it would cost a member that was well
         heap = min(heap, limit - (192 << 20))
     java = [f"-Xmx{heap >> 10}k", f"-Dlog4j2.level={given.pop('logLevel')}"]
+    java += [f"-Dbacklot.app={env['DB_SECRETS']}/app"]
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
     java += small if heap < 512 << 20 else ["-XX:+UseG1GC"]
 
@@ -155,6 +156,7 @@ def render():
 
 
 def found():
+    from accounts import set_passwords
     from restore import ARRIVING, WAITING, Unfit, load, remove
 
     client, _ = connect()
@@ -171,7 +173,9 @@ def found():
     names = {4: "kafka-cluster"}
     acls = [{"kind": it, "name": names.get(it, "*"), "operation": may, **who} for it, may in rights]
     client.call("CreateAcls", acls=acls)
-    done(env["DB_VOLUME_FOUNDED"] != "true", {"engineId": volume()})
+    if is_new := env["DB_VOLUME_FOUNDED"] != "true":
+        set_passwords(client, {"app": secret("app")})
+    done(is_new, {"engineId": volume()})
 
 
 def join():
@@ -341,16 +345,23 @@ def reconfigure():
 
 
 def post_start():
-    """The first broker that misses it gives the cluster the application's password."""
-    from accounts import set_passwords, users
+    done(SERVES and take_settings(Client(seconds=10))[0])
 
-    if not SERVES:
+
+def rotate_secret():
+    """For SCRAM the cluster has one password, which any broker sets. PLAIN goes by the files."""
+    from accounts import set_passwords
+    from login import is_taken
+
+    password = secret("app")
+    if not SERVES or env["DB_PARAM_PHASE"] == "add" or is_taken(password):
         done()
-    client = Client(seconds=10)
-    while "app" not in users(client):
-        set_passwords(client, {"app": secret("app")})
-        sleep(0.1)
-    done(take_settings(client)[0])
+    set_passwords(Client(seconds=10), {"app": password})
+    for _ in range(10):
+        sleep(0.2)
+        if is_taken(password):
+            done(True)
+    later("this broker has not got the new password yet", 1)
 
 
 def account():

@@ -2,8 +2,8 @@
 
 from time import monotonic, sleep
 
-from kafka import Refused
-from sdk import env
+from kafka import INTERNAL, Refused
+from sdk import env, fail
 
 TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
 
@@ -20,9 +20,9 @@ def read(client, name, keys):
         return {"exists": False}
     # What it only inherits would change with the Database's settings.
     own = [it for it in told["results"][0]["configs"] if it["source"] == OWN]
-    values = {it["name"]: it["value"] for it in own if it["name"] in keys}
-    values["partitions"] = str(len(topic["partitions"]))
-    return {"exists": True, "id": topic["id"], "values": values}
+    values = {it["name"]: it["value"] for it in own} | {"partitions": str(len(topic["partitions"]))}
+    named = {key: it for key, it in values.items() if key in keys}
+    return {"exists": True, "id": topic["id"], "values": named}
 
 
 def apply(client, name, wanted, found):
@@ -44,6 +44,8 @@ def keep(client):
     """Whether something was changed, and how the topic is."""
     act, name, known = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], env.get("DB_PARAM_ID")
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
+    if name.replace(".", "_") in INTERNAL:  # to Kafka, names that differ only so collide
+        fail(20, "Reserved", f"{name} is one of Kafka's own topics. Choose another name")
 
     def is_done(found):
         if act == "create":
