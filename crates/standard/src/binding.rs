@@ -113,6 +113,9 @@ pub struct Discovery {
     /// With `advertised`: name of the port on which it tells that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<String>,
+    /// With `advertised`: it tells that only to clients that use TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_tls: bool,
 }
 
 /// What of a member clients are told.

@@ -22,7 +22,7 @@ secrets:
   - {name: app, rotation: cutover}
   - {name: system, rotation: cutover}
   - {name: peer, generate: {length: 128}}
-discovery: {by: advertised, port: mongodb} # with TLS only
+discovery: {by: advertised, port: mongodb, needsTls: true}
 binding:
   type: mongodb
   port: mongodb

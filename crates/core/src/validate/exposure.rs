@@ -111,10 +111,11 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         all.push("spec.exposure: members still take clear text. Leave it as it was until spec.tls.mode: Required has made the condition Encrypted true".to_owned());
     }
     let is_clear = !is_unknown && draft.spec.tls.mode.is_none() && mode != Some(TlsMode::Required);
-    if kind == ExposureType::TLSRoute
-        && !is_unknown
-        && mode.is_none_or(|it| it == TlsMode::Disabled)
-    {
+    let has_none = !is_unknown && mode.is_none_or(|it| it == TlsMode::Disabled);
+    let manifest = &draft.image.manifest;
+    if has_none && manifest.discovery.iter().any(|it| it.needs_tls) {
+        all.push(format!("spec.exposure: without TLS {} sends its clients to names that exist only inside. Set spec.tls.mode to Required", manifest.engine));
+    } else if has_none && kind == ExposureType::TLSRoute {
         all.push("spec.exposure.type: a Gateway tells Databases apart by their TLS, and this one has none. Turn it on, or choose another type".to_owned());
     } else if is_clear {
         let or = if mode.is_some() { "Required, or " } else { "" };

@@ -256,6 +256,20 @@ fn what_cannot_work_is_refused_by_name() {
 }
 
 #[test]
+fn an_engine_that_tells_names_outside_only_over_tls_is_not_exposed_without() {
+    for (mode, refusals) in [("Disabled", 1), ("Optional", 0), ("Required", 0)] {
+        let mut image = Shape::Quorum.with_doors();
+        let port = &image.manifest.binding.port;
+        image.manifest.discovery =
+            from(json!({"by": "advertised", "port": port, "needsTls": true}));
+        let spec = json!({"tls": {"mode": mode}, "exposure": {"type": "PodAddress"}});
+        let said = World::of(image, spec).refusals();
+        assert_eq!(said.len(), refusals, "{mode}: {said:?}");
+        assert!(said.iter().all(|it| it.contains("without TLS")));
+    }
+}
+
+#[test]
 fn it_may_get_narrower_while_members_still_take_clear_text() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": balancer()["exposure"]}));
     world.edit(json!({"tls": {"mode": "Required"}, "exposure": {"sourceRanges": ["10.1.0.0/16"]}}));

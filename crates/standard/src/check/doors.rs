@@ -40,8 +40,13 @@ impl Manifest {
                 "must be 0.8 or later for `tls.readAtStart` and `objects`",
             );
         }
-        if self.secrets.iter().any(|it| it.rotation.is_some()) && !self.is_written_for("0.9") {
-            errors.add("standard", "must be 0.9 or later for `secrets[].rotation`");
+        let rotates = self.secrets.iter().any(|it| it.rotation.is_some());
+        if (rotates || self.discovery.iter().any(|it| it.needs_tls)) && !self.is_written_for("0.9")
+        {
+            errors.add(
+                "standard",
+                "must be 0.9 or later for `secrets[].rotation` and `discovery.needsTls`",
+            );
         }
         let discovery = self
             .discovery

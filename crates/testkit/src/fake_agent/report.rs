@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::STANDARD;
+use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::manifest::Elections;
 use backlot_standard::operation::{OperationReport, OperationState};
 use backlot_standard::result::{
     ClusterHealth, HealthOutput, Position, ProcessHealth, Role, RoleOutput,
 };
-use backlot_standard::status::{AgentBuild, EngineStatus, MemberStatus};
+use backlot_standard::status::{AgentBuild, ConfigStatus, EngineStatus, MemberStatus};
 
 use super::State;
 use super::agent::{Agent, Phase};
@@ -19,6 +20,19 @@ use super::agent::{Agent, Phase};
 const SHOWN_OPERATIONS: usize = 8;
 
 impl State {
+    /// An engine that has accounts takes all that its view names.
+    fn accounts(&self, agent: &Agent) -> Option<AppliedAccounts> {
+        self.image.manifest.accounts.as_ref()?;
+        let named = agent.view.as_ref()?.accounts.iter();
+        Some(AppliedAccounts {
+            writable: self.role(agent)?.writable,
+            digests: named
+                .map(|it| (it.username.clone(), it.digest.clone()))
+                .collect(),
+            ..AppliedAccounts::default()
+        })
+    }
+
     pub(super) fn is_ready(&self, agent: &Agent) -> bool {
         self.health(agent).is_some_and(|health| health.ready)
     }
@@ -121,7 +135,10 @@ impl State {
             role: self.role(agent),
             election: None,
             health: self.health(agent),
-            config: agent.config.clone(),
+            config: ConfigStatus {
+                accounts: self.accounts(agent),
+                ..agent.config.clone()
+            },
             restored: false,
             log: None,
             nearly_full: BTreeMap::new(),

@@ -141,10 +141,13 @@ impl World {
             };
             let config = &mut self.agents.get_mut(name).unwrap().config;
             (config.tls, config.accounts) = (view.tls.as_ref().map(|it| it.at(0)), Some(accounts));
-            all.push((
-                view.tls.map(|it| it.stage).unwrap_or_default(),
-                files.and_then(|mut it| it.remove("tls")),
-            ));
+            // With an old copy of the Secret, only the member has the key to its view.
+            if files.is_some() || view.sealed.is_none() {
+                all.push((
+                    view.tls.map(|it| it.stage).unwrap_or_default(),
+                    files.and_then(|mut it| it.remove("tls")),
+                ));
+            }
         }
         for ((stage, files), (other, others)) in
             all.iter().flat_map(|a| all.iter().map(move |b| (a, b)))

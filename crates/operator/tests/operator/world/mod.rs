@@ -74,7 +74,7 @@ pub struct World {
     pub cluster: Cluster<FakeMembers>,
     pub members: FakeMembers,
     pub connection: Connection,
-    pub operator: Operator<MemoryAgents>,
+    pub operator: Arc<Operator<MemoryAgents>>,
     pub agents: MemoryAgents,
     pub epoch: u64,
     /// The operator sees the API server's objects as they were one step ago.
@@ -114,17 +114,21 @@ fn operator(connection: &Connection, agents: &MemoryAgents) -> Operator<MemoryAg
 impl World {
     /// An empty world with an inspected class `fake`.
     pub fn new(elections: Elections) -> Self {
+        Self::of(FakeImage::new(elections).unwrap())
+    }
+
+    /// The same with another image.
+    pub fn of(image: FakeImage) -> Self {
         let server = ApiServer::new();
         for definition in backlot_api::definitions() {
             server.define(&definition).unwrap();
         }
-        let image = FakeImage::new(elections).unwrap();
         make_class(&server, &image);
         let members = FakeMembers::new(image);
         let cluster = Cluster::new(&server, members.clone()).unwrap();
         let connection = server.connect();
         let agents = MemoryAgents::new(&members);
-        let operator = operator(&connection, &agents);
+        let operator = Arc::new(operator(&connection, &agents));
         let seen = Arc::new(Listing::of(&server));
         Self {
             newest: (server.revision(), Arc::clone(&seen)),
@@ -204,11 +208,11 @@ impl World {
     }
 
     /// The same; the former process lives on and is answered.
-    pub fn new_operator(&mut self) -> Operator<MemoryAgents> {
+    pub fn new_operator(&mut self) -> Arc<Operator<MemoryAgents>> {
         self.epoch += 1;
         self.connection = self.server.connect();
         self.agents = MemoryAgents::new(&self.members);
-        let next = operator(&self.connection, &self.agents);
+        let next = Arc::new(operator(&self.connection, &self.agents));
         let former = std::mem::replace(&mut self.operator, next);
         if self.is_watching {
             self.watch();
