@@ -278,22 +278,32 @@ impl Database {
         let nodes = json!({"key": "metadata.name", "operator": operator, "values": [node]});
         let terms = json!({"nodeSelectorTerms": [{"matchFields": [nodes]}]});
         let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
-        self.start_client_with(image, &json!({"nodeAffinity": required}))
+        self.start_client_with(
+            &self.client_image(image)?,
+            &json!({"nodeAffinity": required}),
+        )
     }
 
     /// Starts the application's pod: the binding Secret is mounted as the Service Binding
     /// specification says.
     pub fn start_client(&self, image: &str) -> Result<()> {
-        self.start_client_with(image, &json!({}))
+        self.start_client_for(self, image)
     }
 
-    fn start_client_with(&self, image: &str, affinity: &Value) -> Result<()> {
+    /// The same for a Database that may be in another namespace.
+    pub fn start_client_for(&self, database: &Self, image: &str) -> Result<()> {
+        self.start_client_with(&database.client_image(image)?, &json!({}))
+    }
+
+    fn client_image(&self, common: &str) -> Result<Value> {
+        if self.profile.client_needs_own_image() {
+            return Ok(self.get()?["status"]["image"].clone());
+        }
+        Ok(json!(common))
+    }
+
+    fn start_client_with(&self, image: &Value, affinity: &Value) -> Result<()> {
         let name = &self.client;
-        let image = if self.profile.client_needs_own_image() {
-            self.get()?["status"]["image"].clone()
-        } else {
-            json!(image)
-        };
         let pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",

@@ -164,7 +164,7 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
 
     let application =
         Database::new(&other, &database.name, &database.profile).with_binding("visitor-account");
-    application.start_client(&scene.image("client")?)?;
+    application.start_client_for(database, &scene.image("client")?)?;
     let knocker = Knocker::new(&application)?;
     knocker.unharmed("a password by hand", || {
         choose("chosen.by-a_person-2")?;

@@ -31,7 +31,8 @@ impl Life {
     async fn new(fault: (u64, Fault)) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         image.manifest.standard = from(json!("0.6"));
-        image.manifest.accounts = from(json!({"overlap": "native", "grants": []}));
+        let grant = json!({"kind": "database", "access": ["Read"], "description": ""});
+        image.manifest.accounts = from(json!({"overlap": "native", "grants": [grant]}));
         image.verbs.insert(Verb::Account);
         let mut world = World::of(image);
         world
@@ -48,8 +49,8 @@ impl Life {
             json!({"metadata": {"name": "web-account", "namespace": "shop", "labels": labels}}),
         );
         world.server.create(&copy).unwrap();
-        let spec =
-            json!({"database": NAME, "bindingNamespaces": ["shop"], "rotation": {"overlap": "1h"}});
+        let grant = json!({"kind": "database", "name": "shop", "access": "Read"});
+        let spec = json!({"database": NAME, "grants": [grant], "bindingNamespaces": ["shop"], "rotation": {"overlap": "1h"}});
         let account: Account =
             from(json!({"metadata": {"name": "web", "namespace": NAMESPACE}, "spec": spec}));
         world.server.create(&account).unwrap();
