@@ -60,6 +60,37 @@ alerts:
   enabled: false
   # What your Prometheus selects rules by.
   labels: {}
+# The view of all sites, rollouts and the page, in one cluster of the fleet (docs/hub.md).
+hub:
+  enabled: false
+  # Who may write Secrets or pods there has all that the hub may do. It needs the imagePullSecrets, too.
+  namespace: backlot-hub
+  createNamespace: true
+  # Name under which this cluster is a site itself; that needs site.access.
+  localSite: ""
+  # The Services backlot-page and backlot-dial-in, both HTTPS; each also takes a nodePort.
+  page: {enabled: true, type: ClusterIP, annotations: {}}
+  dialIn: {enabled: false, type: LoadBalancer, annotations: {}}
+  clusterProfiles:
+    # Namespace whose ClusterProfiles are sites.
+    namespace: ""
+    # As in KEP-4322: {name, execConfig: {apiVersion, command, args, env, provideClusterInfo}}.
+    providers: []
+  # Static programs for exec credentials: {image, command} of containers that copy them to /plugins.
+  plugins: []
+  # For the plugins' workload identity.
+  serviceAccountAnnotations: {}
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+# What a hub may do with the Databases of all namespaces of this cluster.
+site:
+  # None, View, or Edit for rollouts and the page's forms.
+  access: None
+  # Names under which the hub logs in here, beside the ServiceAccount backlot-site.
+  users: []
+  # A Secret with url, site, token, ca.crt and serverName: this cluster dials in to the hub.
+  dialSecret: ""
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 # Log filter, e.g. info or backlot_operator=debug.

@@ -37,7 +37,9 @@ kubeio:
 mover: api standard
 operator: api core kubeio standard
 conform: api mover operator standard testkit
-cli: api conform core standard
+plan: api core standard
+hub: api core kubeio plan standard
+cli: api conform core plan standard
 testkit: member standard
 fleet: api standard testkit
 e2e: dev-cluster standard

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
 pub use crate::changes::{Approval, ChangePolicy, HeldPlan, Window};
+use crate::database_quota::Footprint;
 pub use crate::exposure::{Exposure, ExposureType};
 pub use crate::group::{
     Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
@@ -263,6 +264,9 @@ pub struct DatabaseStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::any_object")]
     pub accepted_spec: Option<Box<DatabaseSpec>>,
+    /// What that spec reserves, as quotas count it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub footprint: Option<Footprint>,
     /// Groups and their members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<GroupStatus>,

@@ -75,3 +75,9 @@ pub const DROP_OBJECT: &str = "backlot.dev/drop-object";
 pub const ROTATION: &str = "backlot.dev/rotation";
 /// Annotation of a Service that has, or may still have, a `TLSRoute` of the same name.
 pub const GATEWAY: &str = "backlot.dev/gateway";
+/// On a Secret of the hub, and on what the view shows: name of the site.
+pub const SITE: &str = "backlot.dev/site";
+/// Annotation of a Database: the Rollout that edited it last.
+pub const ROLLOUT: &str = "backlot.dev/rollout";
+/// Annotation of a Database: who edited it last through the hub's page.
+pub const EDITED_BY: &str = "backlot.dev/edited-by";

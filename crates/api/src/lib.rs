@@ -3,41 +3,29 @@
 //!
 //! Invariant: types only. What a field means to a cluster is decided in `backlot-core`.
 
-pub mod account;
-#[expect(
+#![expect(
     clippy::duplicated_attributes,
     reason = "each printer column has a type and a path"
 )]
+
+pub mod account;
 pub mod backup;
 pub mod backup_store;
 mod changes;
 pub mod database;
-#[expect(
-    clippy::duplicated_attributes,
-    reason = "each printer column has a type and a path"
-)]
 pub mod database_class;
-#[expect(
-    clippy::duplicated_attributes,
-    reason = "each printer column has a type and a path"
-)]
 pub mod database_image;
-#[expect(
-    clippy::duplicated_attributes,
-    reason = "each printer column has a type and a path"
-)]
 pub mod database_object;
+pub mod database_quota;
 mod exposure;
+pub mod fleet;
 mod group;
 pub mod job;
 pub mod labels;
-#[expect(
-    clippy::duplicated_attributes,
-    reason = "each printer column has a type and a path"
-)]
 pub mod operation;
 mod placement;
 pub mod protection;
+pub mod rollout;
 pub mod tls_route;
 pub mod volume_snapshot;
 
@@ -56,7 +44,9 @@ pub use database::{Database, DatabaseSpec, DatabaseStatus};
 pub use database_class::{DatabaseClass, DatabaseClassSpec, DatabaseClassStatus};
 pub use database_image::{DatabaseImage, DatabaseImageSpec};
 pub use database_object::DatabaseObject;
+pub use database_quota::DatabaseQuota;
 pub use operation::{Operation, OperationSpec, OperationStatus};
+pub use rollout::Rollout;
 pub use scalar::Scalar;
 pub use shared::Shared;
 pub use volume_snapshot::VolumeSnapshot;
@@ -71,7 +61,9 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         DatabaseClass::crd(),
         DatabaseImage::crd(),
         DatabaseObject::crd(),
+        DatabaseQuota::crd(),
         Operation::crd(),
+        Rollout::crd(),
     ]
 }
 

@@ -75,6 +75,8 @@ fn whatever_a_tenant_writes_is_bounded() {
         Database::crd(),
         backlot_api::DatabaseObject::crd(),
         Operation::crd(),
+        backlot_api::DatabaseQuota::crd(),
+        backlot_api::Rollout::crd(),
     ] {
         let crd = serde_json::to_value(crd).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];

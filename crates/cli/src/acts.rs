@@ -6,6 +6,7 @@ use anyhow::{Result, anyhow, ensure};
 use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
+use backlot_core::status::NEEDS_A_PERSON;
 use backlot_core::stopping::is_stopped;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
@@ -13,15 +14,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Held, LOOK, Named, News, find};
 
-/// Obstacles that need a person, once they have stood for [`PATIENCE`] looks.
-const HOPELESS: [&str; 6] = [
-    "MoveRefused",
-    "SettingsNotApplied",
-    "UpdateRefused",
-    "UpdateStopped",
-    "UpgradeStepFailed",
-    "VolumeResizeFailed",
-];
+/// For so many looks an obstacle that needs a person may still go by itself.
 const PATIENCE: u32 = 120;
 
 /// Creates an Operation with this act, and waits for its end.
@@ -108,7 +101,7 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
             news.tell(summary);
             ensure!(stopped || !is_held(&database, status), Held);
             let obstacle = find(&status.conditions, "Degraded")
-                .filter(|it| it.status == "True" && HOPELESS.contains(&&*it.reason));
+                .filter(|it| it.status == "True" && NEEDS_A_PERSON.contains(&&*it.reason));
             hopeless = if obstacle.is_some() { hopeless + 1 } else { 0 };
             ensure!(hopeless < PATIENCE, "it does not go on without you");
             // An approval changes no generation.

@@ -40,10 +40,10 @@ impl std::error::Error for Held {}
 #[derive(Args, Debug)]
 pub struct Way {
     /// Context of the kubeconfig; the current one when absent.
-    #[arg(long)]
+    #[arg(long, global = true)]
     context: Option<String>,
     /// Stop waiting after this long, e.g. 90s or 10m, with exit code 3. What was ordered goes on.
-    #[arg(long)]
+    #[arg(long, global = true)]
     timeout: Option<jiff::SignedDuration>,
 }
 

@@ -1,13 +1,12 @@
 //! kubectl, for what it does best: merging a file into an object, terminals, and logs.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use backlot_plan::Inspections;
 use backlot_standard::layout::AGENT_BINARY;
-use backlot_standard::status::Inspection;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use tokio::io::AsyncWriteExt as _;
@@ -15,9 +14,6 @@ use tokio::process::Command;
 
 /// Time for a member's answer; one on a dead node never gives any.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// What members say of themselves, by name.
-pub type Inspections = BTreeMap<String, Inspection>;
 
 /// kubectl with the context that was asked for.
 #[derive(Clone, Debug)]

@@ -1,14 +1,16 @@
 //! `logs`, `events` and `top`: all members of a Database at once.
 
 use anyhow::{Result, ensure};
+use backlot_core::quantity::about;
+use backlot_plan::Inspections;
 use clap::Args;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::Client;
 use kube::api::ListParams;
 
 use crate::cluster::{Named, selector};
-use crate::kubectl::{Inspections, Kubectl};
-use crate::table::{Output, about, table};
+use crate::kubectl::Kubectl;
+use crate::table::{Output, table};
 
 /// A Database, and how to print something of it.
 #[derive(Args, Debug)]

@@ -8,6 +8,7 @@ mod conform;
 mod connect;
 mod dashboard;
 mod explain;
+mod fleet;
 mod kubectl;
 mod look;
 mod manifest;
@@ -83,6 +84,8 @@ enum Command {
     },
     /// List the settings of a type: values, defaults, and whether members restart for them.
     Explain(On<explain::Question>),
+    /// Ask about the Databases of all sites, and steer rollouts. Your context must be the hub's cluster.
+    Fleet(On<fleet::Arguments>),
     /// Print a Grafana dashboard for the Databases of a type.
     Dashboard(On<explain::Class>),
     /// Wait until a Database is as its spec says: ready with nothing in progress, or stopped.
@@ -214,6 +217,7 @@ fn main() -> ExitCode {
         Command::Cancel { on, operation } => on.run(|it, named| acts::cancel(it, named, operation)),
         Command::Rebuild { on, member } => on.operate(json!({"rebuild": {"member": member}})),
         Command::Maintain { on, task } => on.operate(json!({"maintain": {"task": task}})),
+        Command::Fleet(on) => on.run(fleet::run),
         Command::Explain(on) => on.run(explain::print),
         Command::Dashboard(on) => on.run(dashboard::print),
         Command::Wait(on) => on.run(acts::wait),

@@ -6,6 +6,7 @@ use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, Operation};
 use backlot_core::quantity::show_bytes;
+use backlot_plan::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;
@@ -14,7 +15,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cluster::find;
-use crate::kubectl::{Inspections, Kubectl};
+use crate::kubectl::Kubectl;
 use crate::look::Look;
 use crate::table::{table, word};
 

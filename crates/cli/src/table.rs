@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Output {
     /// Another form than the table for people.
-    #[arg(long, short)]
+    #[arg(long, short, global = true)]
     output: Option<Form>,
 }
 
@@ -31,24 +31,17 @@ impl Output {
     }
 }
 
-/// A measured size for people: `1.5Gi`.
-pub fn about(bytes: u64) -> String {
-    match bytes {
-        0..0x10_0000 => format!("{}Ki", bytes >> 10),
-        0x10_0000..0x4000_0000 => format!("{}Mi", bytes >> 20),
-        _ => format!("{}.{}Gi", bytes >> 30, (((bytes >> 20) % 1024) * 10) >> 10),
-    }
-}
-
 /// The rows under each other, each column as wide as its widest cell. Columns without a head are left out.
-pub fn table<const N: usize>(
-    head: [&str; N],
-    rows: impl IntoIterator<Item = [String; N]>,
+pub fn table<'a>(
+    head: impl AsRef<[&'a str]>,
+    rows: impl IntoIterator<Item: Into<Vec<String>>>,
 ) -> String {
-    let rows: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<_> = (0..N).filter_map(width).collect();
-    let line = |row: &[String; N]| {
+    let head = head.as_ref();
+    let mut all: Vec<Vec<String>> = vec![head.iter().map(|it| it.to_uppercase()).collect()];
+    all.extend(rows.into_iter().map(Into::into));
+    let width = |column: usize| all.iter().map(|row| row[column].chars().count()).max();
+    let widths: Vec<_> = (0..head.len()).filter_map(width).collect();
+    let line = |row: &Vec<String>| {
         let cells = row
             .iter()
             .zip(&widths)
@@ -57,7 +50,7 @@ pub fn table<const N: usize>(
             .map(|((cell, width), _)| format!("{cell:width$}"));
         cells.collect::<Vec<_>>().join("   ").trim_end().to_owned() + "\n"
     };
-    rows.iter().map(line).collect()
+    all.iter().map(line).collect()
 }
 
 /// A value of an enumeration as people write it.

@@ -82,7 +82,7 @@ pub(crate) fn closed_until(policy: &ChangePolicy, now: Timestamp) -> Option<Time
 }
 
 /// The begin of the present window, or else of the next.
-fn opens(window: &Window, now: Timestamp) -> Result<Timestamp, String> {
+pub(crate) fn opens(window: &Window, now: Timestamp) -> Result<Timestamp, String> {
     let long = duration(&window.duration).map_err(|why| format!("window.duration: {why}"))?;
     let schedule = &window.schedule;
     calendar::next(schedule, now - long).map_err(|why| {

@@ -2,7 +2,7 @@
 //!
 //! [`snapshot`] → [`validate`] → [`reconcile`] → [`status`]; [`plan`] holds the types of what is to be
 //! done, [`preview`] tells beforehand what an edit will do, [`build`] makes the objects, [`routes`] the
-//! endpoints, [`class`] looks after images, [`protection`] after backups, [`keyring`] after certificates, [`accounts`] after users. Invariant: no IO, no async runtime, no clock, no
+//! endpoints, [`class`] looks after images, [`protection`] after backups, [`keyring`] after certificates, [`accounts`] after users, [`fleet`] after many sites. Invariant: no IO, no async runtime, no clock, no
 //! randomness, no environment; `now` is an argument. The same functions serve the operator and
 //! its tests.
 
@@ -11,6 +11,7 @@ pub mod acts;
 pub mod build;
 pub mod class;
 pub mod declared;
+pub mod fleet;
 pub mod homes;
 pub mod keyring;
 pub mod ledger;

@@ -175,6 +175,12 @@ pub fn engine_name(database: &str, cluster_uid: &str) -> String {
     )
 }
 
+/// Whether a text can be the name of a namespace, a Database or a site: a label of RFC 1123.
+pub fn is_dns_label(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    (1..=63).contains(&text.len()) && text.chars().all(is_plain) && text.trim_matches('-') == text
+}
+
 #[cfg(test)]
 mod tests {
     use super::is_claim;

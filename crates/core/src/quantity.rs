@@ -13,6 +13,15 @@ pub fn millis(quantity: &Scalar) -> Option<u64> {
     u64::try_from(billionths(&quantity.to_string())?.div_ceil(1_000_000)).ok()
 }
 
+/// A measured size for people: `1.5Gi`.
+pub fn about(bytes: u64) -> String {
+    match bytes {
+        0..0x10_0000 => format!("{}Ki", bytes >> 10),
+        0x10_0000..0x4000_0000 => format!("{}Mi", bytes >> 20),
+        _ => format!("{}.{}Gi", bytes >> 30, (((bytes >> 20) % 1024) * 10) >> 10),
+    }
+}
+
 /// Bytes for people: `512Mi`, `20Gi`.
 pub fn show_bytes(bytes: u64) -> String {
     let units = [

@@ -98,6 +98,16 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     reasons.contains(&activity.reason)
 }
 
+/// Reasons of `Degraded` with which an edit does not go on by itself, once they have stood for a while.
+pub const NEEDS_A_PERSON: [&str; 6] = [
+    "MoveRefused",
+    "SettingsNotApplied",
+    "UpdateRefused",
+    "UpdateStopped",
+    "UpgradeStepFailed",
+    "VolumeResizeFailed",
+];
+
 /// Longest message of a condition that is kept; the API server refuses more than 32 KiB, people
 /// read less.
 const LONGEST_MESSAGE: usize = 1024;

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::ExposureType;
+use backlot_api::database_quota::Footprint;
 use backlot_api::tls_route::TlsRoute;
-use backlot_api::{Database, DatabaseClass, Shared, labels};
+use backlot_api::{Database, DatabaseClass, DatabaseQuota, Shared, labels};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::result::{CanDisruptOutput, MembershipOutput};
 use backlot_standard::status::MemberStatus;
@@ -117,6 +118,10 @@ pub struct Objects {
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
     /// Volumes bound to them, by name of the volume.
     pub volumes: BTreeMap<String, Shared<PersistentVolume>>,
+    /// The quotas of its namespace.
+    pub quotas: Vec<Shared<DatabaseQuota>>,
+    /// What the other Databases there take of them.
+    pub taken_by_others: Footprint,
 }
 
 impl Objects {

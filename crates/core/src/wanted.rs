@@ -6,6 +6,7 @@ use backlot_api::Shared;
 use backlot_api::database::{
     AccessMode, ChangePolicy, DeletionPolicy, ExposureType, IssuerRef, Placement, TlsMode,
 };
+use backlot_api::database_quota::Footprint;
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest, Port};
 use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
@@ -43,6 +44,8 @@ pub struct Wanted {
     pub verbs: BTreeSet<Verb>,
     /// Components in the manifest's order.
     pub components: Vec<WantedComponent>,
+    /// What they reserve.
+    pub footprint: Footprint,
     /// Durability.
     pub durability: Option<DurabilityLevel>,
     /// TLS, where the image has it.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use backlot_api::tls_route::TlsRoute;
 use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
-    Operation, VolumeSnapshot, labels,
+    DatabaseQuota, Operation, VolumeSnapshot, labels,
 };
 use backlot_core::snapshot::{belongs_to, label};
 use backlot_core::{accounts, class, names, origin, pods};
@@ -27,6 +27,8 @@ use kube::{Resource, ResourceExt};
 pub struct Caches {
     /// Databases.
     pub databases: Arc<Cache<Database>>,
+    /// Quotas.
+    pub quotas: Arc<Cache<DatabaseQuota>>,
     /// Classes.
     pub classes: Arc<Cache<DatabaseClass>>,
     /// Pods.
@@ -84,6 +86,7 @@ impl Default for Caches {
         let known = Arc::clone(&databases);
         Self {
             databases,
+            quotas: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             classes: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             pods: Cache::new(Rules::whole(ours).slimmed(slim_pod)),
             claims: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
@@ -205,7 +208,9 @@ impl Caches {
 
     fn has_listed(&self, scope: &str) -> bool {
         let mut lists = self.first_lists(scope).into_iter();
+        // Where the definition of quotas is not installed, there are none.
         lists.all(|list| list == FirstList::Arrived)
+            && self.quotas.first_list(scope) != FirstList::Awaited
     }
 
     fn first_lists(&self, scope: &str) -> [FirstList; 8] {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::caches::Caches;
 use crate::memory::Memory;
+use crate::reservations::Reservations;
 
 /// By Database: its class, and images that its members run and nobody knows any more.
 pub type LostImages = BTreeMap<Key, (String, BTreeSet<String>)>;
@@ -37,6 +38,7 @@ pub struct Operator<A> {
     /// Numbers of views are never used twice by one process, also not for a Database that was
     /// deleted and made again.
     pub(crate) view_numbers: AtomicU64,
+    pub(crate) reservations: Reservations,
     memories: Mutex<HashMap<Key, Memory>>,
 }
 
@@ -53,6 +55,7 @@ impl<A> Operator<A> {
             lost_images: watch::Sender::default(),
             replace_after: Duration::from_mins(5),
             view_numbers: AtomicU64::new(0),
+            reservations: Reservations::default(),
             memories: Mutex::default(),
         }
     }
@@ -72,6 +75,7 @@ impl<A> Operator<A> {
 
     /// Forgets a Database; whether it was known.
     pub(crate) fn forget(&self, key: &Key) -> bool {
+        self.reservations.release(key);
         self.lost_images
             .send_if_modified(|lost| lost.remove(key).is_some());
         let mut memories = self.memories.lock().unwrap_or_else(PoisonError::into_inner);

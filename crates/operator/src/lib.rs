@@ -37,6 +37,7 @@ mod questions;
 mod queues;
 mod quota;
 mod record;
+mod reservations;
 mod run;
 mod views;
 mod watch;

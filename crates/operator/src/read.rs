@@ -59,6 +59,7 @@ impl Caches {
             policies: of(&self.policies, key),
             deleted_secret: self.deleted_secret(key).map(Shared::from),
             claims,
+            ..Objects::default()
         }
     }
 }

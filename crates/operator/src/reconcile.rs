@@ -85,6 +85,9 @@ pub async fn reconcile<A: Agents>(
     }
     operator.seen_epoch.raise(views::seen_epoch(&snapshot));
     operations::add_finished(operator, key, &mut snapshot);
+    operator
+        .reservations
+        .reserve(&operator.caches, key, &mut snapshot);
     // Pure, but for questions to members.
     let Decision { plan, is_final } = Box::pin(decide(operator, key, &mut snapshot)).await;
     let waits =

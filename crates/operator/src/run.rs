@@ -365,6 +365,8 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         &queues.accounts,
     ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
+    // A Database that is refused is looked at every few seconds anyway.
+    watch_kind(client, scope, Config::default(), &caches.quotas, |_| {});
     let (news, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let asked = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
         Some(database) => news.protection.touch(&database),

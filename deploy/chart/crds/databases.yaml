@@ -933,6 +933,30 @@ spec:
                 description: Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
                 nullable: true
                 type: string
+              footprint:
+                description: What that spec reserves, as quotas count it.
+                nullable: true
+                properties:
+                  members:
+                    description: Members of all components.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                  memoryBytes:
+                    description: Their memory.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                  storageBytes:
+                    description: Their volumes, as large as they may grow by themselves.
+                    format: uint64
+                    minimum: 0.0
+                    type: integer
+                required:
+                - members
+                - memoryBytes
+                - storageBytes
+                type: object
               groups:
                 description: Groups and their members.
                 items:

@@ -45,4 +45,17 @@ spec:
     - port: http
       relabelings:
         - {targetLabel: job, replacement: backlot-operator}
+{{- if .Values.hub.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: backlot-hub
+  namespace: {{ .Values.hub.namespace }}
+  labels: {{ toJson .Values.metrics.labels }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: backlot-hub}
+  podMetricsEndpoints: [{port: http, relabelings: [{targetLabel: job, replacement: backlot-hub}]}]
+{{- end }}
 {{- end }}

@@ -2,7 +2,7 @@
 Backlot's label only; what it writes is narrowed further by admission.yaml. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
-  resources: [accounts, databaseobjects, databases, operations]
+  resources: [accounts, databaseobjects, databasequotas, databases, operations]
   verbs: [list, watch]
 - apiGroups: [backlot.dev]
   resources: [backups]

@@ -9,7 +9,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databases, databases/status, databases/scale, operations, operations/status]
+  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databasequotas, databases, databases/status, databases/scale, operations, operations/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -16,6 +16,7 @@ use kube::ResourceExt;
 use crate::build::has_leader;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
+pub use crate::reason::NEEDS_A_PERSON;
 use crate::reason::{creating, is_unapplied, stuck, truncate, working};
 use crate::snapshot::Snapshot;
 use crate::stopping::{STOPPED, STOPPING};
@@ -23,7 +24,8 @@ use crate::validate::{Refusal, Validation};
 use crate::wanted::Wanted;
 use crate::{aside, exposure, names, origin, routes, tls};
 use members::Members;
-use verdict::{Course, Verdict, verdict};
+pub(crate) use verdict::verdict;
+use verdict::{Course, Verdict};
 
 /// Status after a reconcile that was planned like this.
 pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> DatabaseStatus {
@@ -228,6 +230,7 @@ fn planned(
     DatabaseStatus {
         cluster_uid: Some(wanted.cluster_uid.clone()),
         version: runs.map(|revision| revision.version.clone()),
+        footprint: Some(wanted.footprint),
         class_version: Some(wanted.class_version.clone()),
         image: runs.map(|revision| revision.image.clone()),
         // What `spec.members` scales, and the pods by which it may be scaled.
@@ -384,7 +387,7 @@ fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
 
 /// Conditions with times: a time changes only with its status. Conditions of types that are not judged
 /// now are unknown, but for those that [`crate::protection`] judges.
-fn conditions(
+pub(crate) fn conditions(
     previous: &[Condition],
     verdicts: Vec<Verdict>,
     generation: Option<i64>,

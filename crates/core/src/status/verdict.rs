@@ -12,14 +12,14 @@ use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
 
 /// A condition before it has a time.
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     pub(super) kind: &'static str,
     pub(super) is_true: bool,
     pub(super) reason: String,
     pub(super) message: String,
 }
 
-pub(super) fn verdict(
+pub(crate) fn verdict(
     kind: &'static str,
     is_true: bool,
     reason: impl Into<String>,

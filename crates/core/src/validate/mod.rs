@@ -10,6 +10,7 @@ mod exposure;
 mod founder;
 mod members;
 mod placement;
+mod quota;
 mod restore;
 mod settings;
 mod sizes;
@@ -50,6 +51,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     placement::is_made_of_labels,
     placement::takes_no_privileges,
     sizes::growth_is_possible,
+    quota::is_kept,
     |draft| gates::check(&draft.spec.changes, draft.snapshot.now),
 ];
 
@@ -209,6 +211,7 @@ impl Draft<'_> {
             pull_secrets,
         } = self.image.clone();
         Wanted {
+            footprint: quota::footprint(&self),
             engine_name: names::engine_name(&name, &self.identity.cluster_uid),
             name,
             namespace: database.namespace().unwrap_or_default(),

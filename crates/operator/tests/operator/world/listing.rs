@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use backlot_api::{Database, DatabaseClass, DatabaseImage, labels};
+use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, labels};
 use backlot_kubeio::cache::Cache;
 use backlot_operator::caches::Caches;
 use backlot_testkit::api_server::ApiServer;
@@ -28,6 +28,7 @@ pub struct Listing {
     pub slices: Vec<EndpointSlice>,
     pub budgets: Vec<PodDisruptionBudget>,
     pub policies: Vec<NetworkPolicy>,
+    quotas: Vec<DatabaseQuota>,
     images: Vec<DatabaseImage>,
 }
 
@@ -63,6 +64,7 @@ impl Listing {
             slices: ours(server),
             budgets: ours(server),
             policies: ours(server),
+            quotas: server.list(""),
             images: server.list(""),
         }
     }
@@ -78,6 +80,7 @@ impl Listing {
         fill(&caches.slices, &self.slices);
         fill(&caches.budgets, &self.budgets);
         fill(&caches.policies, &self.policies);
+        fill(&caches.quotas, &self.quotas);
         fill(&caches.images, &self.images);
     }
 }

@@ -1,0 +1,160 @@
+//! Rows of tables, the same for kubectl, the command line and the page.
+
+use std::collections::BTreeMap;
+
+use backlot_api::Rollout;
+use backlot_api::database_quota::Footprint;
+use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
+use backlot_api::rollout::Target;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use crate::quantity::about;
+
+/// Heads of [`database`].
+pub const DATABASE: [&str; 9] = [
+    "Class", "Version", "Members", "Zones", "Health", "Backup", "Verified", "Since", "Status",
+];
+/// Heads of [`site`].
+pub const SITE: [&str; 5] = ["Source", "State", "Since", "Databases", "Message"];
+/// Heads of [`usage`].
+pub const USAGE: [&str; 3] = ["Member-hours", "Memory-GiB-hours", "Storage-GiB-hours"];
+/// Heads of [`footprints`].
+pub const FOOTPRINT: [&str; 6] = [
+    "Namespace",
+    "Site",
+    "Databases",
+    "Members",
+    "Memory",
+    "Storage",
+];
+/// Heads of [`targets`].
+pub const TARGET: [&str; 3] = ["Phase", "Wave", "Why"];
+
+/// What follows the name of a Database.
+pub fn database(database: &FleetDatabase, now: Timestamp) -> [String; 9] {
+    let state = database.state();
+    [
+        database.spec.class.clone(),
+        or_dash(state.version.as_ref()),
+        or_dash(state.ready_members.as_ref()),
+        state.zones.len().to_string(),
+        state.health.to_string(),
+        age(state.last_backup.as_ref(), now),
+        age(state.last_verified_restore.as_ref(), now),
+        age(state.known_since.as_ref(), now),
+        state.summary.clone(),
+    ]
+}
+
+/// What follows the name of a site.
+pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
+    let status = site.status.clone().unwrap_or_default();
+    [
+        format!("{:?}", site.spec.source),
+        if status.connected {
+            "Connected"
+        } else {
+            "Away"
+        }
+        .to_owned(),
+        age(status.since.as_ref(), now),
+        status
+            .databases
+            .map_or("unknown".to_owned(), |it| it.to_string()),
+        status.message.unwrap_or_default(),
+    ]
+}
+
+/// What whoever lists Databases must be told of a site.
+pub fn warning(site: &FleetSite) -> Option<String> {
+    let (name, status) = (
+        site.name_any(),
+        site.status.as_ref().filter(|it| !it.connected)?,
+    );
+    let shown = if status.databases.is_some() {
+        "shown as they were"
+    } else {
+        "not known, and missing here"
+    };
+    Some(format!(
+        "site {name} is away since {:.0}: its databases are {shown}",
+        status.since.as_ref()?.0
+    ))
+}
+
+/// The amounts of a month.
+pub fn usage(usage: &FleetUsage) -> [String; 3] {
+    let used = usage.status.unwrap_or_default();
+    [
+        used.member_hours,
+        used.memory_gib_hours,
+        used.storage_gib_hours,
+    ]
+    .map(|it| format!("{it:.1}"))
+}
+
+/// What each namespace reserves at each site now.
+pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) -> Vec<[String; 6]> {
+    let mut teams = BTreeMap::<_, Vec<_>>::new();
+    for database in databases {
+        let address = database.address();
+        teams
+            .entry((address.namespace, address.site))
+            .or_default()
+            .push(database.state().footprint);
+    }
+    let row = |((namespace, site), each): (_, Vec<Footprint>)| {
+        let (count, sum): (_, Footprint) = (each.len().to_string(), each.into_iter().sum());
+        [
+            namespace,
+            site,
+            count,
+            sum.members.to_string(),
+            about(sum.memory_bytes),
+            about(sum.storage_bytes),
+        ]
+    };
+    teams.into_iter().map(row).collect()
+}
+
+/// The Databases of a Rollout, each with what follows its address; first those that a person should look at.
+pub fn targets(rollout: &Rollout) -> Vec<(&Target, [String; 3])> {
+    let is_skipped = |target: &Target| rollout.spec.skips(&target.address);
+    let mut all: Vec<_> = rollout.status.iter().flat_map(|it| &it.targets).collect();
+    all.sort_by_cached_key(|it| (is_skipped(it), it.phase, it.message.is_none(), it.wave));
+    let row = |target: &Target| {
+        let phase = format!("{:?}", target.phase);
+        if is_skipped(target) {
+            return [
+                "Skipped".to_owned(),
+                or_dash(target.wave),
+                format!("by spec.skip; it was {phase}"),
+            ];
+        }
+        [
+            phase,
+            or_dash(target.wave),
+            target.message.clone().unwrap_or_default(),
+        ]
+    };
+    all.into_iter().map(|it| (it, row(it))).collect()
+}
+
+/// How long ago something was, as kubectl tells it: `40s`, `5h`; a dash for never.
+pub fn age(then: Option<&Time>, now: Timestamp) -> String {
+    or_dash(
+        then.map(|then| match now.duration_since(then.0).as_secs().max(0) {
+            seconds @ ..120 => format!("{seconds}s"),
+            seconds @ 120..7200 => format!("{}m", seconds / 60),
+            seconds @ 7200..172_800 => format!("{}h", seconds / 3600),
+            seconds => format!("{}d", seconds / 86_400),
+        }),
+    )
+}
+
+/// A cell that may have nothing to say.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".to_owned(), |it| it.to_string())
+}

@@ -1,0 +1,148 @@
+//! What a step of a Rollout may use: the fleet as it is known, and the spec, parsed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use backlot_api::Rollout;
+use backlot_api::fleet::{Address, FleetDatabase};
+use backlot_api::rollout::{Before, Phase, RolloutSpec, RolloutStatus, Target};
+use jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
+
+use super::edit::{Edit, Values};
+use crate::reason::{Activity, stuck};
+use crate::{calendar, gates};
+
+/// What the hub knows at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// That moment.
+    pub now: Timestamp,
+    /// Every site, and since when it is connected if it is.
+    pub sites: BTreeMap<String, Option<Timestamp>>,
+    /// Their Databases.
+    pub databases: BTreeMap<Address, Arc<FleetDatabase>>,
+    /// What an earlier round of this step has asked for.
+    pub dry_runs: BTreeMap<Address, DryRun>,
+}
+
+/// What a site says of an edit that is not made.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DryRun {
+    /// It would be accepted.
+    Accepted {
+        /// Generation of the spec that was read.
+        generation: i64,
+        /// What that has.
+        before: Before,
+        /// The version of the class that the change comes to at this site.
+        version: Option<String>,
+    },
+    /// It would not, and why.
+    Refused(String),
+    /// Why the site did not say.
+    Unanswered(String),
+}
+
+impl Fleet {
+    pub(super) fn is_connected(&self, site: &str) -> bool {
+        self.sites.get(site).is_some_and(Option::is_some)
+    }
+}
+
+pub(super) struct Scene<'a> {
+    rollout: &'a Rollout,
+    pub spec: &'a RolloutSpec,
+    pub fleet: &'a Fleet,
+    pub soak: SignedDuration,
+    pub timeout: SignedDuration,
+    /// When the window opens, while it is closed.
+    pub closed_until: Option<Timestamp>,
+}
+
+impl<'a> Scene<'a> {
+    pub fn new(rollout: &'a Rollout, fleet: &'a Fleet) -> Result<Self, Activity> {
+        let spec = &rollout.spec;
+        let refused =
+            |field: &'static str| move |why| stuck("RolloutRefused", format!("spec.{field}{why}"));
+        let soak = calendar::duration(&spec.soak, "0s", "30d").map_err(refused("soak: "))?;
+        let timeout =
+            calendar::duration(&spec.timeout, "10s", "30d").map_err(refused("timeout: "))?;
+        let opens = spec.window.as_ref().map(|it| gates::opens(it, fleet.now));
+        let opens = opens.transpose().map_err(refused(""))?;
+        Ok(Self {
+            rollout,
+            spec,
+            fleet,
+            soak: if spec.rollback {
+                SignedDuration::ZERO
+            } else {
+                soak
+            },
+            timeout,
+            closed_until: opens.filter(|opens| *opens > fleet.now && !spec.rollback),
+        })
+    }
+
+    /// Whether a target is looked after.
+    pub fn counts(&self, target: &Target) -> bool {
+        !self.spec.skips(&target.address)
+    }
+
+    /// Those that count and are so far.
+    pub fn in_phase<'s>(
+        &'s self,
+        status: &'s RolloutStatus,
+        phase: Phase,
+    ) -> impl Iterator<Item = &'s Target> {
+        status
+            .targets
+            .iter()
+            .filter(move |it| it.phase == phase && self.counts(it))
+    }
+
+    /// A target's Database, as it was known last.
+    pub fn database(&self, target: &Target) -> Option<&'a FleetDatabase> {
+        let found = self.fleet.databases.get(&target.address)?;
+        (found.metadata.uid.as_ref() == Some(&target.uid)).then_some(&**found)
+    }
+
+    /// Sites whose Databases are still to be chosen.
+    pub fn awaited_sites(&self, status: &RolloutStatus) -> Vec<String> {
+        let mut sites = self.spec.selector.sites.clone();
+        if sites.is_empty() {
+            sites.extend(self.fleet.sites.keys().cloned());
+        }
+        sites
+            .retain(|it| !self.spec.rollback && !status.sites.contains(it) && !self.spec.skips(it));
+        sites
+    }
+
+    /// What tells on a Database that the edit of this wave was written, whatever became of it.
+    pub fn mark(&self, target: &Target) -> String {
+        let (wave, generation) = (target.wave.unwrap_or(0), target.generation.unwrap_or(0) + 1);
+        format!(
+            "{}, wave {wave}, generation {generation}",
+            self.rollout.name_any()
+        )
+    }
+
+    /// The edit of a target whose turn has come, while its spec is still the one for which that was planned.
+    pub fn edit(&self, target: &Target) -> Option<Edit> {
+        let (database, values) = (self.database(target)?, Values::goal(self.spec, target));
+        let is_due = target.message.is_none()
+            && database.metadata.generation == target.generation
+            && !values.are_in(database);
+        is_due.then(|| Edit {
+            target: target.clone(),
+            mark: self.mark(target),
+            values,
+        })
+    }
+}
+
+pub(super) fn has_labels(database: &FleetDatabase, wanted: &BTreeMap<String, String>) -> bool {
+    wanted
+        .iter()
+        .all(|(key, value)| database.labels().get(key) == Some(value))
+}

@@ -1,0 +1,200 @@
+//! A Database as the view of the fleet shows it.
+//!
+//! Invariant: an entry is small and free of control characters, whatever a tenant or a site writes; and it is Ready only
+//! by a status of the present spec, from a site that answers.
+
+use std::collections::BTreeSet;
+
+use backlot_api::database_quota::Footprint;
+use backlot_api::fleet::{FleetDatabase, FleetDatabaseSpec, FleetDatabaseStatus, Health};
+use backlot_api::{Database, DatabaseStatus, Scalar, labels};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
+use serde_json::json;
+
+use crate::{gates, stopping};
+
+/// Most labels and settings of an entry.
+const MOST_KEYS: usize = 64;
+/// Most conditions and zones.
+const MOST_ITEMS: usize = 16;
+
+/// The entry of a Database.
+pub fn of(site: &str, database: &Database) -> FleetDatabase {
+    let none = DatabaseStatus::default();
+    let (spec, status) = (&database.spec, database.status.as_ref().unwrap_or(&none));
+    let mut entry = unreadable(site, &database.metadata);
+    entry.spec.class = word(&spec.class);
+    entry.spec.version = class_version(database).map(word);
+    let settings = spec.config.iter().take(MOST_KEYS);
+    entry.spec.config = settings
+        .map(|(key, value)| (word(key), brief(value)))
+        .collect();
+    entry.spec.window = spec
+        .changes
+        .window
+        .clone()
+        .filter(|it| it.schedule.len() + it.duration.len() <= 160);
+    let members = status.groups.iter().flat_map(|group| &group.members);
+    let zones: BTreeSet<_> = members.filter_map(|it| it.zone.as_deref()).collect();
+    let mut footprint = status.footprint.unwrap_or_default();
+    if stopping::is_stopped(database) {
+        footprint = Footprint {
+            storage_bytes: footprint.storage_bytes,
+            ..Footprint::default()
+        };
+    }
+    let is_judged = status.observed_generation == database.metadata.generation;
+    let summary = status.summary.as_deref().filter(|_| is_judged);
+    let backup = status.backup.as_ref();
+    entry.status = Some(FleetDatabaseStatus {
+        health: if is_judged {
+            health(database, status)
+        } else {
+            Health::Unknown
+        },
+        summary: line(summary.unwrap_or("its operator has not looked at the present spec yet")),
+        version: status.version.as_deref().map(word),
+        ready_members: status.ready_members.as_deref().map(word),
+        zones: zones.into_iter().take(MOST_ITEMS).map(word).collect(),
+        footprint,
+        last_backup: backup.and_then(|it| it.last_backup.clone()),
+        last_verified_restore: backup.and_then(|it| it.last_verified_restore.clone()),
+        known_since: None,
+        conditions: status
+            .conditions
+            .iter()
+            .take(MOST_ITEMS)
+            .map(shortened)
+            .collect(),
+    });
+    entry
+}
+
+/// The entry of one of which only the metadata can be read.
+pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
+    let database = word(metadata.name.as_deref().unwrap_or_default());
+    let own = metadata.labels.iter().flatten().take(MOST_KEYS);
+    let own = own.map(|(key, value)| (line(key), word(value)));
+    let mark = metadata
+        .annotations
+        .as_ref()
+        .and_then(|it| it.get_key_value(labels::ROLLOUT));
+    FleetDatabase {
+        metadata: ObjectMeta {
+            name: Some(format!("{database}.{site}")),
+            namespace: metadata.namespace.as_deref().map(word),
+            uid: metadata.uid.as_deref().map(word),
+            generation: metadata.generation,
+            creation_timestamp: metadata.creation_timestamp.clone(),
+            labels: Some(
+                own.chain([(labels::SITE.to_owned(), site.to_owned())])
+                    .collect(),
+            ),
+            annotations: mark.map(|(key, value)| [(key.clone(), line(value))].into()),
+            ..ObjectMeta::default()
+        },
+        spec: FleetDatabaseSpec {
+            site: site.to_owned(),
+            database,
+            ..FleetDatabaseSpec::default()
+        },
+        status: Some(FleetDatabaseStatus {
+            summary: "the hub cannot read it; is the site's Backlot newer?".to_owned(),
+            ..FleetDatabaseStatus::default()
+        }),
+    }
+}
+
+/// The entry from the moment at which its site stopped answering.
+pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
+    let mut entry = entry.clone();
+    let status = entry.status.get_or_insert_default();
+    status.summary = format!(
+        "the site is away since {since:.0}; it was {}",
+        status.health
+    );
+    status.health = Health::Away;
+    for condition in &mut status.conditions {
+        condition.message = format!("it was {}: {}", condition.status, condition.message);
+        (condition.status, condition.reason) = ("Unknown".to_owned(), "SiteAway".to_owned());
+        condition.last_transition_time = Time(since);
+    }
+    entry
+}
+
+/// The version of its class that a Database is to run: without one in its spec it stays where it is.
+pub fn class_version(database: &Database) -> Option<&str> {
+    let chosen = || database.status.as_ref()?.class_version.as_deref();
+    database.spec.version.as_deref().or_else(chosen)
+}
+
+/// Somebody else's text as one line of at most 300 bytes.
+pub fn line(text: &str) -> String {
+    clip(text, 300)
+}
+
+/// The value of a setting as an entry has it.
+pub(super) fn brief(value: &Scalar) -> String {
+    let text = value.to_string();
+    if word(&text) == text {
+        text
+    } else {
+        format!("sha256:{}", gates::hash(&json!(text)))
+    }
+}
+
+fn word(text: &str) -> String {
+    clip(text, 64)
+}
+
+fn clip(text: &str, bytes: usize) -> String {
+    let kept = text[..text.floor_char_boundary(bytes)].replace(char::is_control, " ");
+    if text.len() > bytes {
+        kept + "…"
+    } else {
+        kept
+    }
+}
+
+fn shortened(condition: &Condition) -> Condition {
+    Condition {
+        type_: word(&condition.type_),
+        status: word(&condition.status),
+        reason: word(&condition.reason),
+        message: line(&condition.message),
+        last_transition_time: condition.last_transition_time.clone(),
+        observed_generation: condition.observed_generation,
+    }
+}
+
+fn health(database: &Database, status: &DatabaseStatus) -> Health {
+    let find = |kind: &str| status.conditions.iter().find(|it| it.type_ == kind);
+    let is = |kind| find(kind).is_some_and(|it| it.status == "True");
+    let is_new = status.groups.is_empty() || status.groups.iter().any(|it| !it.founded);
+    let is_refused = status
+        .summary
+        .as_ref()
+        .is_some_and(|it| it.starts_with("Refused"));
+    let awaits_window = find("Progressing").is_some_and(|it| it.reason == "WindowClosed");
+    let verdicts = [
+        (
+            database.metadata.deletion_timestamp.is_some(),
+            Health::Progressing,
+        ),
+        (stopping::is_stopped(database), Health::Stopped),
+        (
+            !is("Available") && !is_new && !database.spec.stopped,
+            Health::Unavailable,
+        ),
+        (is_refused, Health::Refused),
+        (is("Degraded"), Health::Degraded),
+        (database.spec.paused, Health::Paused),
+        (status.plan.is_some() || awaits_window, Health::Waiting),
+        (is("Progressing") || !is("Ready"), Health::Progressing),
+    ];
+    let first = verdicts
+        .into_iter()
+        .find_map(|(holds, health)| holds.then_some(health));
+    first.unwrap_or(Health::Ready)
+}

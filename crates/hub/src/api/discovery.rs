@@ -1,0 +1,82 @@
+//! How clients learn of the view: discovery, and OpenAPI for `kubectl explain`. Both are made from the types.
+
+use axum::routing::get;
+use axum::{Json, Router};
+use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage, GROUP};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinitionSpec as Definition;
+use kube::{CustomResourceExt as _, Resource as _};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    let kinds = [FleetDatabase::crd(), FleetSite::crd(), FleetUsage::crd()].map(|it| it.spec);
+    let own = FleetSite::api_version(&());
+    let version = json!({"groupVersion": own, "version": FleetSite::version(&())});
+    let group = json!({"apiVersion": "v1", "kind": "APIGroup", "name": GROUP, "versions": [version], "preferredVersion": version});
+    let resources = json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": own, "resources": kinds.each_ref().map(resource)});
+    let (open_api, open_api_path) = (open_api(&kinds), format!("/openapi/v3/apis/{own}"));
+    let link = format!(
+        "{open_api_path}?hash={:X}",
+        Sha256::digest(open_api.to_string())
+    );
+    let documents = [
+        (
+            "/apis".to_owned(),
+            json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": [group]}),
+        ),
+        (format!("/apis/{GROUP}"), group),
+        (format!("/apis/{own}"), resources),
+        // Empty, or the API server would ask for it again and again.
+        (
+            "/openapi/v2".to_owned(),
+            json!({"swagger": "2.0", "info": open_api["info"], "paths": {}}),
+        ),
+        (
+            "/openapi/v3".to_owned(),
+            json!({"paths": {format!("apis/{own}"): {"serverRelativeURL": link}}}),
+        ),
+        (open_api_path, open_api),
+    ];
+    documents
+        .into_iter()
+        .fold(Router::new(), |all, (path, document)| {
+            all.route(&path, get(Json(document)))
+        })
+}
+
+fn resource(kind: &Definition) -> Value {
+    let names = &kind.names;
+    json!({"name": names.plural, "singularName": names.singular, "shortNames": names.short_names, "kind": names.kind,
+        "namespaced": kind.scope == "Namespaced", "verbs": ["get", "list", "watch"]})
+}
+
+fn open_api(kinds: &[Definition]) -> Value {
+    let version = FleetSite::version(&());
+    let mut all = json!({"openapi": "3.0.0", "info": {"title": GROUP, "version": version}});
+    for Definition {
+        names, versions, ..
+    } in kinds
+    {
+        let (kind, name) = (
+            json!({"group": GROUP, "version": version, "kind": names.kind}),
+            format!("dev.backlot.fleet.{version}.{}", names.kind),
+        );
+        let mut schema = json!(versions[0].schema)["openAPIV3Schema"].take();
+        schema["x-kubernetes-group-version-kind"] = json!([kind]);
+        for (field, kind) in [
+            ("apiVersion", "string"),
+            ("kind", "string"),
+            ("metadata", "object"),
+        ] {
+            schema["properties"][field] = json!({"type": kind});
+        }
+        let list = json!({"type": "object", "properties": {"items": {"type": "array", "items": {"$ref": format!("#/components/schemas/{name}")}}}});
+        all["paths"][format!("/apis/{GROUP}/{version}/{}", names.plural)]["get"] = json!({
+            "x-kubernetes-action": "list",
+            "x-kubernetes-group-version-kind": kind,
+            "responses": {"200": {"description": "OK", "content": {"application/json": {"schema": list}}}},
+        });
+        all["components"]["schemas"][name] = schema;
+    }
+    all
+}

@@ -1,0 +1,163 @@
+//! The view as an aggregated API of Kubernetes: get, list and watch, as objects or tables.
+//!
+//! Invariant: only the API server reaches this (see `certificates`). It has checked verb, resource and namespace, and says in
+//! headers who asks; the site is checked here.
+
+mod discovery;
+mod kinds;
+mod selection;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Path, Query, State};
+use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
+use backlot_kubeio::cache::Key;
+use http::header::WARNING;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use k8s_openapi::api::authentication::v1::UserInfo;
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+
+use crate::access::Access;
+use crate::context::Hub;
+use crate::failure::Failure;
+use kinds::{Format, Served};
+use selection::{Options, Selection};
+
+/// The server.
+pub fn app(hub: &Arc<Hub>) -> Router {
+    let read_only = async || {
+        Failure::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "the view is read-only: edit the Database at its site, or create a Rollout",
+        )
+    };
+    discovery::routes()
+        .merge(routes::<FleetDatabase>())
+        .merge(routes::<FleetSite>())
+        .merge(routes::<FleetUsage>())
+        .method_not_allowed_fallback(read_only)
+        .fallback(async || {
+            Failure::new(
+                StatusCode::NOT_FOUND,
+                "the server could not find the requested resource",
+            )
+        })
+        .with_state(Arc::clone(hub))
+}
+
+fn routes<K: Served>() -> Router<Arc<Hub>> {
+    let mut path = K::url_path(&(), None);
+    let mut routes = Router::new().route(&path, get(list::<K>));
+    if K::crd().spec.scope == "Namespaced" {
+        path = K::url_path(&(), Some("{namespace}"));
+        routes = routes.route(&path, get(list::<K>));
+    }
+    routes.route(&format!("{path}/{{name}}"), get(one::<K>))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Place {
+    namespace: String,
+    name: String,
+}
+
+async fn one<K: Served>(
+    State(hub): State<Arc<Hub>>,
+    Path(Place { namespace, name }): Path<Place>,
+    Query(options): Query<Options>,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let (access, site) = (
+        caller(&hub, &headers)?,
+        name.rsplit('.').next().unwrap_or_default(),
+    );
+    if !access.sees(site, &namespace).await? {
+        let why = format!(
+            "{} may not get fleetsites/{site} in the namespace {namespace}",
+            access.name()
+        );
+        return Err(Failure::new(StatusCode::FORBIDDEN, why));
+    }
+    let Some(found) = K::store(&hub.view).get(&Key {
+        namespace,
+        name: name.clone(),
+    }) else {
+        if hub.view.sites.get(&Key::global(site)).is_some() {
+            // Of a site that is away nobody knows that it has no such thing.
+            hub.view.client(site)?;
+        }
+        return Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            format!("{} \"{name}\" not found", K::plural(&())),
+        ));
+    };
+    Ok(Json(Format::of(&headers, &options).one(&*found)).into_response())
+}
+
+async fn list<K: Served>(
+    State(hub): State<Arc<Hub>>,
+    Path(Place { namespace, .. }): Path<Place>,
+    Query(options): Query<Options>,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let (access, format) = (caller(&hub, &headers)?, Format::of(&headers, &options));
+    let selection = Selection::<K>::parse(&namespace, &options)?;
+    if options.is_watch() {
+        return watch::Watch {
+            hub,
+            access,
+            selection,
+            format,
+        }
+        .start(&options)
+        .await;
+    }
+    let (revision, all) = K::store(&hub.view).list();
+    let is_exact = options.resource_version_match.as_deref() == Some("Exact");
+    if is_exact && options.revision()? != Some(revision) {
+        return Err(watch::expired());
+    }
+    let all = access.visible(selection.among(all)).await?;
+    let namespaces = all
+        .iter()
+        .map(|it| it.scope())
+        .chain([&*namespace])
+        .collect();
+    let warnings = access.warnings(&hub.view, &namespaces).await?.into_iter();
+    // RFC 7234, 5.5; kubectl prints them.
+    let warnings = AppendHeaders(warnings.map(|it| (WARNING, format!("299 - \"{it}\""))));
+    Ok((warnings, format.list(revision, &all)).into_response())
+}
+
+/// Who asks, by the headers that the aggregation layer sets.
+fn caller(hub: &Hub, headers: &HeaderMap) -> Result<Access, Failure> {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let name = headers
+        .get("x-remote-user")
+        .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "nobody is named"))?;
+    let mut extra = BTreeMap::<String, Vec<_>>::new();
+    for (header, value) in headers {
+        if let Some(key) = header.as_str().strip_prefix("x-remote-extra-") {
+            extra
+                .entry(percent_decode_str(key).decode_utf8_lossy().into())
+                .or_default()
+                .push(text(value));
+        }
+    }
+    let groups = headers.get_all("x-remote-group").iter().map(text).collect();
+    // No UID: an API server that sets none passes on what its caller wrote there.
+    let user = UserInfo {
+        username: Some(text(name)),
+        groups: Some(groups),
+        extra: Some(extra),
+        uid: None,
+    };
+    Ok(Access::new(&hub.client, user))
+}

@@ -1,0 +1,122 @@
+//! A watch: a cursor in a store's journal.
+//!
+//! Invariant: nothing is queued for a watcher. One that falls too far behind is told to list again.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Response};
+use futures::{StreamExt as _, stream};
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::kinds::{Format, Served};
+use super::selection::{Options, Selection};
+use crate::access::Access;
+use crate::context::Hub;
+use crate::failure::Failure;
+use crate::view::Change;
+
+const LONGEST_SECONDS: u64 = 1800;
+const BOOKMARKS: Duration = Duration::from_mins(1);
+
+pub(super) struct Watch<K> {
+    pub hub: Arc<Hub>,
+    pub access: Access,
+    pub selection: Selection<K>,
+    pub format: Format,
+}
+
+pub(super) fn expired() -> Failure {
+    Failure::new(StatusCode::GONE, "too old resource version")
+}
+
+impl<K: Served> Watch<K> {
+    pub async fn start(self, options: &Options) -> Result<Response, Failure> {
+        let (from, format) = (options.revision()?, self.format);
+        let (present, all) = K::store(&self.hub.view).list();
+        let (cursor, first) = if options.send_initial_events.unwrap_or(from.is_none()) {
+            (
+                present,
+                self.access.visible(self.selection.among(all)).await?,
+            )
+        } else {
+            (from.unwrap_or(present), vec![])
+        };
+        let first = first
+            .into_iter()
+            .map(move |it| event("ADDED", &format.one(&*it)));
+        // KEP-3157: informers that get their first list this way wait for it.
+        let end = (options.send_initial_events == Some(true))
+            .then(|| bookmark::<K>(cursor, &json!({"k8s.io/initial-events-end": "true"})));
+        let has_bookmarks = options.allow_watch_bookmarks && format == Format::Objects;
+        let later = stream::unfold(Some((self, cursor)), move |state| async move {
+            let (watch, mut cursor) = state?;
+            Some(match watch.next(&mut cursor, has_bookmarks).await {
+                Ok(line) => (line, Some((watch, cursor))),
+                Err(failure) => (event("ERROR", &failure.status()), None),
+            })
+        });
+        let seconds = options
+            .timeout_seconds
+            .filter(|it| (1..LONGEST_SECONDS).contains(it))
+            .unwrap_or(LONGEST_SECONDS);
+        let lines = stream::iter(first.chain(end))
+            .chain(later)
+            .take_until(sleep(Duration::from_secs(seconds)));
+        Ok((
+            [(CONTENT_TYPE, "application/json")],
+            Body::from_stream(lines.map(Ok::<_, Infallible>)),
+        )
+            .into_response())
+    }
+
+    async fn next(&self, cursor: &mut u64, has_bookmarks: bool) -> Result<String, Failure> {
+        let mut due = Instant::now() + BOOKMARKS;
+        loop {
+            match timeout_at(due, K::store(&self.hub.view).after(*cursor)).await {
+                Err(_) if has_bookmarks => return Ok(bookmark::<K>(*cursor, &json!({}))),
+                Err(_) => due += BOOKMARKS,
+                Ok(change) => {
+                    let change = change.ok_or_else(expired)?;
+                    *cursor = change.revision;
+                    if let Some((kind, object)) = self.selected(change)
+                        && self.access.sees(object.site(), object.scope()).await?
+                    {
+                        return Ok(event(kind, &self.format.one(&*object)));
+                    }
+                }
+            }
+        }
+    }
+
+    /// What begins to match is added, what stops to match is deleted.
+    fn selected(&self, change: Change<K>) -> Option<(&'static str, Arc<K>)> {
+        match [change.before, change.after].map(|it| it.filter(|it| self.selection.matches(it))) {
+            [None, None] => None,
+            [None, Some(after)] => Some(("ADDED", after)),
+            [Some(_), Some(after)] => Some(("MODIFIED", after)),
+            [Some(mut before), None] => {
+                Arc::make_mut(&mut before).meta_mut().resource_version =
+                    Some(change.revision.to_string());
+                Some(("DELETED", before))
+            }
+        }
+    }
+}
+
+fn event(kind: &str, object: &Value) -> String {
+    format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n")
+}
+
+fn bookmark<K: Served>(revision: u64, annotations: &Value) -> String {
+    let metadata = json!({"resourceVersion": revision.to_string(), "annotations": annotations});
+    event(
+        "BOOKMARK",
+        &json!({"apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": metadata}),
+    )
+}

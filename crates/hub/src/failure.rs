@@ -1,0 +1,64 @@
+//! Why a request to the hub is not served.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use serde_json::{Value, json};
+
+/// A status code, and words for people.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub code: StatusCode,
+    pub message: String,
+}
+
+impl Failure {
+    pub fn new(code: StatusCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+        }
+    }
+
+    pub fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// As a `Status` of Kubernetes.
+    pub fn status(&self) -> Value {
+        let reason = match self.code {
+            StatusCode::GONE => "Expired".to_owned(),
+            code => code.canonical_reason().unwrap_or_default().replace(' ', ""),
+        };
+        json!({"apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure",
+            "code": self.code.as_u16(), "reason": reason, "message": self.message})
+    }
+}
+
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => {
+                let code = StatusCode::from_u16(status.code)
+                    .ok()
+                    .filter(StatusCode::is_client_error);
+                Self::new(code.unwrap_or(StatusCode::BAD_GATEWAY), status.message)
+            }
+            other => {
+                let cause = anyhow::Error::from(other).root_cause().to_string();
+                Self::new(
+                    StatusCode::BAD_GATEWAY,
+                    format!("the API server does not answer: {cause}"),
+                )
+            }
+        }
+    }
+}
+
+impl IntoResponse for Failure {
+    /// The page finds it among the extensions, and shows it in its own way.
+    fn into_response(self) -> Response {
+        let status = Json(self.status());
+        (self.code, axum::Extension(self), status).into_response()
+    }
+}

@@ -1,0 +1,57 @@
+//! What Prometheus reads of the hub.
+
+use std::sync::Arc;
+
+use backlot_api::Rollout;
+use kube::ResourceExt as _;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::view::View;
+
+type Labels = Vec<(&'static str, String)>;
+
+#[derive(Default)]
+pub(crate) struct Metrics {
+    /// By site and method.
+    pub requests: Family<Labels, Counter>,
+}
+
+impl Metrics {
+    /// Gauges are made anew each time, so that none outlives its object.
+    pub fn text(&self, view: &View, rollouts: &[Arc<Rollout>]) -> String {
+        let [sites, databases, halted]: [Family<Labels, Gauge>; 3] = Default::default();
+        for site in view.sites.all() {
+            let is_connected = site.status.as_ref().is_some_and(|it| it.connected);
+            sites
+                .get_or_create(&vec![("site", site.name_any())])
+                .set(is_connected.into());
+        }
+        for it in view.databases.all() {
+            databases
+                .get_or_create(&vec![
+                    ("site", it.spec.site.clone()),
+                    ("health", it.state().health.to_string()),
+                ])
+                .inc();
+        }
+        for rollout in rollouts {
+            let is_halted = rollout.status.as_ref().is_some_and(|it| it.is("Halted"));
+            halted
+                .get_or_create(&vec![("rollout", rollout.name_any())])
+                .set(is_halted.into());
+        }
+        let mut registry = Registry::with_prefix("backlot_hub");
+        registry.register("site_connected", "Whether a site answers", sites);
+        registry.register("databases", "Databases by site and health", databases);
+        registry.register("rollout_halted", "Whether a Rollout needs a person", halted);
+        registry.register("site_requests", "Requests to sites", self.requests.clone());
+        let mut text = String::new();
+        // Writing to a string does not fail.
+        let _ = encode(&mut text, &registry);
+        text
+    }
+}

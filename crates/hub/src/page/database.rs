@@ -1,0 +1,282 @@
+//! The page of one Database: what it waits for, members, backups, history. It is read from its site at each request.
+
+use std::cmp::Reverse;
+
+use axum::Form;
+use axum::extract::Path;
+use axum::response::Redirect;
+use backlot_api::database::{GroupStatus, MemberRecord};
+use backlot_api::fleet::{Address, FleetDatabase};
+use backlot_api::{Backup, Database, DatabaseStatus, labels};
+use backlot_core::fleet::columns::{age, or_dash};
+use backlot_core::fleet::summary;
+use backlot_core::names::is_dns_label;
+use backlot_core::quantity::{about, show_bytes};
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::item::Item;
+use http::StatusCode;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Event;
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::{Api, Client, ResourceExt as _};
+use maud::{Markup, html};
+use serde_json::json;
+
+use super::fields::{Typed, plain};
+use super::layout::{Page, alerts, badge, path, table};
+use super::session::Person;
+use crate::failure::Failure;
+
+/// Field manager of what people write through the page.
+pub(super) const WRITER: &str = "backlot-page";
+/// Backups and events that are shown.
+const NEWEST: usize = 20;
+
+/// The way to a Database's site, for a person who may do this to it.
+pub(super) async fn site(
+    person: &Person,
+    verb: &'static str,
+    at: &Address,
+) -> Result<Client, Failure> {
+    // They become parts of a path at the site.
+    if let Some(name) = [&at.site, &at.namespace, &at.name]
+        .into_iter()
+        .find(|it| !is_dns_label(it))
+    {
+        return Err(Failure::bad_request(format!(
+            "`{name}` is no name: use a-z, 0-9 and -"
+        )));
+    }
+    person.access.require(verb, at).await?;
+    person.hub.view.client(&at.site)
+}
+
+pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page, Failure> {
+    let client = match site(&person, "get", &at).await {
+        Err(failure) if failure.code == StatusCode::SERVICE_UNAVAILABLE => {
+            let key = Key {
+                namespace: at.namespace.clone(),
+                name: format!("{}.{}", at.name, at.site),
+            };
+            let entry = person.hub.view.databases.get(&key).ok_or(failure)?;
+            return Ok(person.page(
+                &at.to_string(),
+                &html! { (facts(&entry)) (conditions(&entry)) },
+            ));
+        }
+        client => client?,
+    };
+    let api = Api::<Database>::namespaced(client.clone(), &at.namespace);
+    let (database, backups, history) = tokio::join!(
+        api.get(&at.name),
+        backups(&client, &at),
+        history(&client, &at)
+    );
+    let (database, may_edit) = (
+        database?,
+        person.access.require("update", &at).await.is_ok(),
+    );
+    let (entry, status) = (
+        summary::of(&at.site, &database),
+        database.status.unwrap_or_default(),
+    );
+    let unread = |failure: Failure| alerts([failure.message]);
+    let content = html! {
+        (facts(&entry))
+        @if may_edit { p { a.button href={ (path(&at)) "/edit" } { "Edit" } } }
+        (waits(&at, &status, may_edit))
+        (members(&status))
+        (backups.unwrap_or_else(unread))
+        (conditions(&entry))
+        (history.unwrap_or_else(unread))
+    };
+    Ok(person.page(&at.to_string(), &content))
+}
+
+pub(super) async fn approve(
+    person: Person,
+    Path(at): Path<Address>,
+    Form(typed): Form<Typed>,
+) -> Result<Redirect, Failure> {
+    let api = Api::<Database>::namespaced(site(&person, "update", &at).await?, &at.namespace);
+    let (hash, user) = (typed.get("hash"), person.access.name());
+    if api
+        .get(&at.name)
+        .await?
+        .status
+        .and_then(|it| it.plan)
+        .is_none_or(|it| it.hash != hash)
+    {
+        return Err(Failure::new(
+            StatusCode::CONFLICT,
+            "this plan waits no more; look at the Database again",
+        ));
+    }
+    let patch =
+        json!({"metadata": {"annotations": {labels::APPROVED: hash, labels::EDITED_BY: user}}});
+    api.patch(&at.name, &PatchParams::apply(WRITER), &Patch::Merge(patch))
+        .await?;
+    tracing::info!(user, database = %at, hash, "approved");
+    Ok(Redirect::to(&path(&at)))
+}
+
+fn facts(entry: &FleetDatabase) -> Markup {
+    let (state, now) = (entry.state(), Timestamp::now());
+    let ago = |time: Option<_>| {
+        time.map_or("never".to_owned(), |it| {
+            format!("{} ago", age(Some(it), now))
+        })
+    };
+    let facts = [
+        ("Class", entry.spec.class.clone()),
+        ("Version", or_dash(state.version.as_ref())),
+        ("Members ready", or_dash(state.ready_members.as_ref())),
+        ("Memory", about(state.footprint.memory_bytes)),
+        ("Storage", about(state.footprint.storage_bytes)),
+        ("Last backup", ago(state.last_backup.as_ref())),
+        (
+            "Verified restore",
+            ago(state.last_verified_restore.as_ref()),
+        ),
+    ];
+    let health = state.health.to_string();
+    html! {
+        p role="status" { (badge(&health)) @if state.summary != health { " " (state.summary) } }
+        dl { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } }
+    }
+}
+
+fn waits(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup {
+    let work = status
+        .conditions
+        .iter()
+        .find(|it| it.type_ == "Progressing" && it.reason != "Settled");
+    html! {
+        h2 { "Waits for" }
+        p { (work.map_or("Nothing.", |it| &it.message)) }
+        @if let Some(plan) = &status.plan {
+            form.plan method="post" action={ (path(at)) "/approve" } {
+                ul { @for it in &plan.changes { li { (it) } } }
+                p { "Point of no return: " (plan.point_of_no_return.as_deref().unwrap_or("none")) "." }
+                @if may_approve { button.primary name="hash" value=(plan.hash) { "Approve" } }
+            }
+        }
+    }
+}
+
+fn members(status: &DatabaseStatus) -> Markup {
+    let row = |group: &GroupStatus, member: &MemberRecord| {
+        let revision = group
+            .revisions
+            .iter()
+            .find(|it| it.number == member.revision);
+        let change = group.changes.iter().find(|it| it.member == member.name);
+        let leads = status.leader.as_ref() == Some(&member.name);
+        [
+            member.name.clone(),
+            group.component.clone(),
+            if leads {
+                "leader".to_owned()
+            } else {
+                plain(&json!(member.state))
+            },
+            or_dash(revision.map(|it| &it.version)),
+            or_dash(revision.map(|it| show_bytes(it.memory_bytes))),
+            or_dash(member.zone.as_ref()),
+            or_dash(change.map(|it| format!("{:?}", it.kind))),
+        ]
+    };
+    let rows = status
+        .groups
+        .iter()
+        .flat_map(|group| group.members.iter().map(|it| row(group, it)));
+    table(
+        "Members",
+        [
+            "Member",
+            "Component",
+            "Role",
+            "Version",
+            "Memory",
+            "Zone",
+            "Change",
+        ],
+        rows,
+    )
+}
+
+fn conditions(entry: &FleetDatabase) -> Markup {
+    let now = Timestamp::now();
+    let rows = entry.state().conditions.iter().map(|it| {
+        [
+            it.type_.clone(),
+            it.status.clone(),
+            age(Some(&it.last_transition_time), now),
+            format!("{}: {}", it.reason, it.message),
+        ]
+    });
+    table("Conditions", ["Condition", "Is", "Since", "Why"], rows)
+}
+
+async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
+    let all = Api::<Item<Backup>>::namespaced(client.clone(), &at.namespace)
+        .list(&ListParams::default())
+        .await?;
+    let mut own: Vec<_> = all
+        .into_iter()
+        .filter_map(|it| it.0.ok())
+        .filter(|it| it.spec.database == at.name)
+        .collect();
+    own.sort_by_key(|it| Reverse(it.creation_timestamp()));
+    let rows = own.iter().take(NEWEST).map(|backup| {
+        let status = backup.status.clone().unwrap_or_default();
+        let says = |kind: &str| {
+            or_dash(
+                status
+                    .conditions
+                    .iter()
+                    .find(|it| it.type_ == kind)
+                    .map(|it| format!("{}: {}", it.status, it.message)),
+            )
+        };
+        let size = or_dash(status.taken.as_ref().map(|it| about(it.bytes)));
+        [
+            backup.name_any(),
+            age(backup.creation_timestamp().as_ref(), Timestamp::now()),
+            size,
+            says("Complete"),
+            says("Verified"),
+        ]
+    });
+    Ok(table(
+        "Backups",
+        ["Backup", "Age", "Size", "Complete", "Verified"],
+        rows,
+    ))
+}
+
+async fn history(client: &Client, at: &Address) -> Result<Markup, Failure> {
+    let own = ListParams::default().fields(&format!(
+        "involvedObject.kind=Database,involvedObject.name={}",
+        at.name
+    ));
+    let mut events = Api::<Event>::namespaced(client.clone(), &at.namespace)
+        .list(&own)
+        .await?
+        .items;
+    events.sort_by_key(|it| Reverse(it.event_time.clone()));
+    let rows = events.into_iter().take(NEWEST).map(|it| {
+        [
+            it.event_time.map(|it| format!("{:.0}", it.0)),
+            it.type_,
+            it.reason,
+            it.message,
+        ]
+        .map(or_dash)
+    });
+    Ok(table(
+        "History",
+        ["Time", "Type", "Reason", "Message"],
+        rows,
+    ))
+}

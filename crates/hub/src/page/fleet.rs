@@ -1,0 +1,131 @@
+//! The pages about all Databases: the fleet with its questions, and usage.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::Query;
+use backlot_api::fleet::FleetDatabase;
+use backlot_core::fleet::query::Filter;
+use backlot_core::fleet::{columns, usage};
+use jiff::Timestamp;
+use maud::{Markup, html};
+
+use super::fields::{Field, Kind, Typed};
+use super::layout::{Page, alerts, badge, link, named_table, table};
+use super::session::Person;
+use crate::failure::Failure;
+use crate::view::Entry as _;
+
+const MOST_ROWS: usize = 2000;
+const FLAGS: [(&str, &str, Filter); 4] = [
+    ("not-ready", "Not ready", Filter::NotReady),
+    ("behind", "Behind", Filter::Behind),
+    ("unverified", "No verified backup", Filter::Unverified),
+    ("one-zone", "In one zone", Filter::OneZone),
+];
+
+pub(super) async fn databases(person: Person, Query(typed): Query<Typed>) -> Result<Page, Failure> {
+    let (filters, now) = (filters(&typed)?, Timestamp::now());
+    let (mut all, warnings) = listed(&person).await?;
+    let sites = person.access.visible(person.hub.view.sites.all()).await?;
+    all.sort_by_cached_key(|it| (it.state().health, it.address()));
+    let found: Vec<_> = all
+        .iter()
+        .filter(|it| filters.iter().all(|filter| filter.matches(it, now)))
+        .collect();
+    let rows = found
+        .iter()
+        .take(MOST_ROWS)
+        .map(|it| (link(&it.address()), columns::database(it, now)));
+    let content = html! {
+        (alerts(warnings))
+        p.counts {
+            @for same in all.chunk_by(|one, next| one.state().health == next.state().health) {
+                span { (same.len()) " " (badge(&same[0].state().health.to_string())) }
+            }
+            @if all.is_empty() { "There is no database that you may see. That takes the rights to list fleetdatabases and to get their fleetsites." }
+            small { "as of " (format!("{now:.0}")) }
+        }
+        (question(&all, &typed))
+        @if found.len() > MOST_ROWS { p { "The " (MOST_ROWS) " that fare worst are shown; filter for the others." } }
+        .fleet { (named_table(&format!("{} of {} databases", found.len(), all.len()), "Database", &columns::DATABASE, rows)) }
+        @if !sites.is_empty() { (named_table("Sites", "Site", &columns::SITE, sites.iter().map(|it| (it.site(), columns::site(it, now))))) }
+    };
+    Ok(person.page("Fleet", &content))
+}
+
+pub(super) async fn usage(person: Person, Query(typed): Query<Typed>) -> Result<Page, Failure> {
+    let ((databases, warnings), now) = (listed(&person).await?, Timestamp::now());
+    let all = person.access.listable(person.hub.view.usages.all()).await?;
+    let known: BTreeSet<_> = all.iter().map(|it| Reverse(&it.spec.month)).collect();
+    let shown = typed.given("month").map_or_else(
+        || vec![usage::last_month(now), usage::month(now)],
+        |it| vec![it],
+    );
+    let content = html! {
+        (alerts(warnings))
+        (table("Reserved now", columns::FOOTPRINT, columns::footprints(databases.iter().map(|it| &**it))))
+        @for month in shown {
+            @let rows = all.iter().filter(|it| it.spec.month == month).map(|it| (format!("{}/{}", it.site(), it.scope()), columns::usage(it)));
+            (named_table(&format!("Reserved in {month}"), "Site and namespace", &columns::USAGE, rows))
+        }
+        p.counts { @for Reverse(month) in known { a href={ "/usage?month=" (month) } { (month) } } }
+    };
+    Ok(person.page("Usage", &content))
+}
+
+/// What a person may see, and must be told of sites.
+async fn listed(person: &Person) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>), Failure> {
+    let (view, access) = (&person.hub.view, &person.access);
+    let all = access.listable(view.databases.all()).await?;
+    // Usage outlives the hub's process, so it knows who has Databases at a site that has not answered since.
+    let mut usages = view.usages.all();
+    usages.retain(|it| view.client(it.site()).is_err());
+    let namespaces = all
+        .iter()
+        .map(|it| it.scope())
+        .chain(usages.iter().map(|it| it.scope()))
+        .chain([""])
+        .collect();
+    let warnings = access.warnings(view, &namespaces).await?;
+    Ok((all, warnings))
+}
+
+fn filters(typed: &Typed) -> Result<Vec<Filter>, Failure> {
+    let below = typed
+        .given("below")
+        .map(|it| it.parse())
+        .transpose()
+        .map_err(Failure::bad_request)?;
+    let named = [
+        typed.given("name").map(Filter::Name),
+        typed.given("site").map(Filter::Site),
+        typed.given("namespace").map(Filter::Namespace),
+        typed.given("class").map(Filter::Class),
+        below.map(Filter::Below),
+    ];
+    let flags = FLAGS.map(|(name, _, filter)| typed.given(name).and(Some(filter)));
+    Ok(named.into_iter().chain(flags).flatten().collect())
+}
+
+fn question(all: &[Arc<FleetDatabase>], typed: &Typed) -> Markup {
+    let choice = |of: fn(&FleetDatabase) -> &str| {
+        let values: BTreeSet<_> = all.iter().map(|it| of(it)).collect();
+        Kind::Choice(values.into_iter().map(str::to_owned).collect())
+    };
+    let fields = [
+        ("name", "Name", Kind::Text),
+        ("site", "Site", choice(|it| it.site())),
+        ("namespace", "Namespace", choice(|it| it.scope())),
+        ("class", "Class", choice(|it| &it.spec.class)),
+        ("below", "Version below", Kind::Text),
+    ];
+    let flags = FLAGS.map(|(name, label, _)| (name, label, Kind::Flag));
+    html! {
+        form.row role="search" {
+            @for (name, label, kind) in fields.into_iter().chain(flags) { (Field::new(name, label, kind, "").show(typed)) }
+            button { "Filter" }
+        }
+    }
+}

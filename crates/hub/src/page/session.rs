@@ -1,0 +1,252 @@
+//! Who is at the page: whoever has a token that the hub's cluster takes, typed in once or sent by a proxy that does OIDC.
+//!
+//! Invariant: the cluster is asked at every request, so a session ends with its token. The cookie has only a random id.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Form;
+use axum::extract::{FromRequestParts, State};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
+use kube::api::PostParams;
+use kube::client::Body;
+use kube::{Api, Client};
+use maud::{Markup, html};
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::layout::{self, Page};
+use crate::access::Access;
+use crate::context::Hub;
+use crate::failure::Failure;
+
+const COOKIE_NAME: &str = "__Host-backlot";
+const LIFETIME: Duration = Duration::from_hours(12);
+const MOST_SESSIONS: usize = 1024;
+const MOST_SESSIONS_OF_ONE: usize = 8;
+/// Strangers must not flood the API server through the hub.
+const REVIEWS_AT_ONCE: usize = 8;
+
+pub(super) struct Sessions {
+    hub: Arc<Hub>,
+    anonymous: Client,
+    /// The oldest first.
+    open: Mutex<VecDeque<Session>>,
+    reviews: Semaphore,
+}
+
+struct Session {
+    id: u128,
+    user: String,
+    authorization: HeaderValue,
+    since: Instant,
+}
+
+/// Somebody who is signed in.
+pub(super) struct Person {
+    pub hub: Arc<Hub>,
+    pub access: Access,
+    /// The hub's cluster, with this person's token.
+    pub client: Client,
+    has_session: bool,
+}
+
+impl Person {
+    pub fn page(&self, title: &str, content: &Markup) -> Page {
+        let account = html! {
+            form.account method="post" action="/sign-out" {
+                span { (self.access.name()) }
+                @if self.has_session { button { "Sign out" } }
+            }
+        };
+        layout::page(title, &account, content)
+    }
+}
+
+impl FromRequestParts<Arc<Sessions>> for Person {
+    type Rejection = Response;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        sessions: &Arc<Sessions>,
+    ) -> Result<Self, Response> {
+        if let Some(sent) = parts.headers.get(AUTHORIZATION) {
+            return sessions
+                .identify(sent.clone())
+                .await
+                .map_err(Failure::into_response);
+        }
+        let (id, to_form) = (session_id(&parts.headers), || {
+            Redirect::to("/sign-in").into_response()
+        });
+        let kept = sessions
+            .open()
+            .iter()
+            .find(|it| Some(it.id) == id)
+            .map(|it| it.authorization.clone());
+        match sessions.identify(kept.ok_or_else(to_form)?).await {
+            Ok(person) => Ok(Self {
+                has_session: true,
+                ..person
+            }),
+            Err(failure) if failure.code == StatusCode::UNAUTHORIZED => Err(to_form()),
+            Err(failure) => Err(failure.into_response()),
+        }
+    }
+}
+
+impl Sessions {
+    pub fn new(hub: Arc<Hub>, anonymous: Client) -> Self {
+        Self {
+            hub,
+            anonymous,
+            open: Mutex::default(),
+            reviews: Semaphore::new(REVIEWS_AT_ONCE),
+        }
+    }
+
+    async fn identify(&self, mut authorization: HeaderValue) -> Result<Person, Failure> {
+        authorization.set_sensitive(true);
+        let anonymous = self.anonymous.clone();
+        let service = tower::service_fn(move |mut request: http::Request<Body>| {
+            request
+                .headers_mut()
+                .insert(AUTHORIZATION, authorization.clone());
+            let anonymous = anonymous.clone();
+            async move { anonymous.send(request).await }
+        });
+        let (client, _turn) = (
+            Client::new(service, "default"),
+            self.reviews.acquire().await,
+        );
+        let user = match Api::all(client.clone())
+            .create(&PostParams::default(), &SelfSubjectReview::default())
+            .await
+        {
+            Err(kube::Error::Api(status)) if [401, 403].contains(&status.code) => None,
+            review => review?.status.and_then(|it| it.user_info),
+        };
+        let user = user.filter(|it| {
+            it.groups
+                .iter()
+                .flatten()
+                .any(|group| group == "system:authenticated")
+        });
+        let access = Access::new(&self.hub.client, user.ok_or_else(unknown_token)?);
+        Ok(Person {
+            hub: Arc::clone(&self.hub),
+            access,
+            client,
+            has_session: false,
+        })
+    }
+
+    async fn begin(&self, token: &str) -> Result<u128, Failure> {
+        let authorization = HeaderValue::try_from(format!("Bearer {}", token.trim()))
+            .map_err(|_| unknown_token())?;
+        let user = self
+            .identify(authorization.clone())
+            .await?
+            .access
+            .name()
+            .to_owned();
+        let (id, mut open) = (rand::random(), self.open());
+        let own: Vec<_> = (0..open.len())
+            .filter(|at| open[*at].user == user)
+            .collect();
+        if own.len() >= MOST_SESSIONS_OF_ONE || open.len() >= MOST_SESSIONS {
+            open.remove(own.first().copied().unwrap_or(0));
+        }
+        open.push_back(Session {
+            id,
+            user,
+            authorization,
+            since: Instant::now(),
+        });
+        Ok(id)
+    }
+
+    fn open(&self) -> MutexGuard<'_, VecDeque<Session>> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|it| it.since.elapsed() < LIFETIME);
+        open
+    }
+}
+
+fn unknown_token() -> Failure {
+    Failure::new(
+        StatusCode::UNAUTHORIZED,
+        "The cluster does not take this token. It may have expired.",
+    )
+}
+
+fn session_id(headers: &HeaderMap) -> Option<u128> {
+    let mut cookies = headers
+        .get_all(COOKIE)
+        .iter()
+        .filter_map(|it| it.to_str().ok())
+        .flat_map(|it| it.split(';'));
+    cookies.find_map(|it| {
+        it.trim()
+            .strip_prefix(COOKIE_NAME)?
+            .strip_prefix('=')?
+            .parse()
+            .ok()
+    })
+}
+
+pub(super) async fn form() -> Page {
+    form_with(None)
+}
+
+fn form_with(problem: Option<&str>) -> Page {
+    let content = html! {
+        (layout::alerts(problem))
+        form.narrow method="post" action="/sign-in" {
+            .field {
+                label for="token" { "Token" }
+                input #token name="token" type="password" required autofocus autocomplete="off" aria-describedby="hint";
+                small #hint { "One that the hub's cluster takes: your OIDC ID token, or what " code { "kubectl create token ACCOUNT" } " prints." }
+            }
+            button.primary { "Sign in" }
+        }
+    };
+    layout::page("Sign in", &html! {}, &content)
+}
+
+#[derive(Deserialize)]
+pub(super) struct SignIn {
+    token: String,
+}
+
+pub(super) async fn sign_in(
+    State(sessions): State<Arc<Sessions>>,
+    Form(form): Form<SignIn>,
+) -> Response {
+    match sessions.begin(&form.token).await {
+        Ok(id) => (
+            [(
+                SET_COOKIE,
+                format!("{COOKIE_NAME}={id}; Path=/; Secure; HttpOnly; SameSite=Lax"),
+            )],
+            Redirect::to("/"),
+        )
+            .into_response(),
+        Err(failure) => (failure.code, form_with(Some(&failure.message))).into_response(),
+    }
+}
+
+pub(super) async fn sign_out(
+    State(sessions): State<Arc<Sessions>>,
+    headers: HeaderMap,
+) -> Redirect {
+    let id = session_id(&headers);
+    sessions.open().retain(|it| Some(it.id) != id);
+    Redirect::to("/sign-in")
+}

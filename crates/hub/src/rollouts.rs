@@ -1,0 +1,197 @@
+//! The controller of Rollouts: view → step → dry runs → status → edits.
+//!
+//! Invariant: no spec is edited before the API server has shown this very state of the Rollout, with that turn in its status.
+//! So a hub that is cut off, or a second one, does nothing that was not decided.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlot_api::fleet::Address;
+use backlot_api::rollout::{RolloutSpec, Target};
+use backlot_api::{Database, DatabaseClass, Rollout};
+use backlot_core::fleet::rollout::{self, DryRun, Edit, Step, Values};
+use backlot_kubeio::cache::{self, Cache, Grouping, Key, Rules};
+use backlot_kubeio::controller::{Controller, work};
+use backlot_kubeio::queue::{Queue, Rank};
+use backlot_plan::{Inspections, plan};
+use futures::FutureExt as _;
+use futures::future::join_all;
+use http::StatusCode;
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::runtime::watcher::Config;
+use kube::{Api, ResourceExt as _};
+use tokio::time::{Instant, timeout};
+
+use crate::context::Hub;
+use crate::failure::Failure;
+
+const WORKERS: usize = 4;
+/// Pause between two looks at the view, which cost no request.
+const LOOK: Duration = Duration::from_secs(2);
+/// Time for a site's answers about one Database; and after which no more dry runs are begun in one reconcile.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Carries out Rollouts from now on; answers their cache.
+pub fn start(hub: &Arc<Hub>) -> Arc<Cache<Rollout>> {
+    let (cache, queue) = (
+        Cache::new(Rules::whole(Grouping::Own)),
+        Arc::new(Queue::new(|_| Rank::Urgent)),
+    );
+    let controller = Arc::new(Rollouts {
+        hub: Arc::clone(hub),
+        cache: Arc::clone(&cache),
+    });
+    for _ in 0..WORKERS {
+        let (_, no_leader) = tokio::sync::watch::channel(None);
+        tokio::spawn(work(
+            Arc::clone(&controller),
+            Arc::clone(&queue),
+            no_leader,
+            |_| {},
+        ));
+    }
+    let touched = move |key| queue.touch_paced(&key);
+    tokio::spawn(cache::keep(
+        Api::all(hub.client.clone()),
+        String::new(),
+        Config::default(),
+        Arc::clone(&cache),
+        touched,
+    ));
+    cache
+}
+
+struct Rollouts {
+    hub: Arc<Hub>,
+    cache: Arc<Cache<Rollout>>,
+}
+
+impl Controller for Rollouts {
+    const NAME: &'static str = "rollout";
+    const LEADER_ONLY: bool = false;
+    type Error = kube::Error;
+
+    async fn reconcile(&self, key: &Key, _: u64) -> kube::Result<Option<Duration>> {
+        let Some(stored) = self.cache.get(key).filter(|it| !rollout::is_over(it)) else {
+            return Ok(None);
+        };
+        let Step { status, edits, .. } = decide(&self.hub, &stored).await;
+        if stored.status.as_ref() != Some(&status) || !edits.is_empty() {
+            let decided = Rollout {
+                status: Some(status),
+                ..Rollout::clone(&stored)
+            };
+            let api = Api::all(self.hub.client.clone());
+            self.cache.advance(
+                &stored,
+                api.replace_status(&key.name, &PostParams::default(), &decided)
+                    .await?,
+            );
+        }
+        let outcomes = join_all(edits.iter().map(|edit| in_time(write(&self.hub, edit)))).await;
+        for (edit, outcome) in edits.iter().zip(outcomes) {
+            if let Err(failure) = outcome {
+                tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "not edited; it is tried again");
+            }
+        }
+        Ok(Some(LOOK))
+    }
+}
+
+async fn decide(hub: &Hub, rollout: &Rollout) -> Step {
+    let (began, mut fleet) = (Instant::now(), hub.view.fleet());
+    loop {
+        let step = rollout::step(rollout, &fleet);
+        if step.dry_runs.is_empty() || began.elapsed() > PATIENCE {
+            return step;
+        }
+        let answers = join_all(
+            step.dry_runs
+                .into_iter()
+                .map(|it| ask(hub, &rollout.spec, it)),
+        )
+        .await;
+        fleet.dry_runs.extend(answers);
+        // One that was changed may have fallen ill meanwhile.
+        fleet = rollout::Fleet {
+            dry_runs: fleet.dry_runs,
+            ..hub.view.fleet()
+        };
+    }
+}
+
+async fn ask(hub: &Hub, spec: &RolloutSpec, target: Target) -> (Address, DryRun) {
+    let address = target.address.clone();
+    let answer = in_time(dry_run(hub, spec, target))
+        .await
+        .unwrap_or_else(|failure| match failure.code.as_u16() {
+            400 | 403 | 404 | 422 => DryRun::Refused(failure.message),
+            _ => DryRun::Unanswered(failure.message),
+        });
+    (address, answer)
+}
+
+async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<DryRun, Failure> {
+    let Address {
+        site,
+        namespace,
+        name,
+    } = target.address.clone();
+    let client = hub.view.client(&site)?;
+    target.version = target.version.or_else(|| spec.change.version.clone());
+    if let (None, Some(image)) = (&target.version, &spec.change.image) {
+        let class = Api::<DatabaseClass>::all(client.clone())
+            .get(&spec.selector.class)
+            .await?;
+        target.version = rollout::version_with(&class, image);
+        if target.version.is_none() {
+            return Ok(DryRun::Refused(format!(
+                "the class {} at {site} has no version with this image; add one, then retry",
+                class.name_any()
+            )));
+        }
+    }
+    let (api, values) = (
+        Api::<Database>::namespaced(client.clone(), &namespace),
+        Values::goal(spec, &target),
+    );
+    let present = api.get(&name).await?;
+    let edited = api
+        .patch(&name, &writer().dry_run(), &Patch::Merge(values.patch()))
+        .await?;
+    let report = plan(&client, edited, vec![], Inspections::new()).await?;
+    let overridden = values.overridden_in(&present).filter(|_| !spec.rollback);
+    let objection = report
+        .refused
+        .into_iter()
+        .chain(report.preview.kept)
+        .chain(overridden)
+        .next();
+    let accepted = DryRun::Accepted {
+        generation: present.metadata.generation.unwrap_or_default(),
+        before: values.replace_in(&present),
+        version: target.version,
+    };
+    Ok(objection.map_or(accepted, DryRun::Refused))
+}
+
+async fn write(hub: &Hub, edit: &Edit) -> Result<(), Failure> {
+    let at = &edit.target.address;
+    let api = Api::<Database>::namespaced(hub.view.client(&at.site)?, &at.namespace);
+    if let Some(patch) = edit.patch(&api.get(&at.name).await?) {
+        api.patch(&at.name, &writer(), &Patch::Merge(patch)).await?;
+        tracing::info!(database = %at, "edited");
+    }
+    Ok(())
+}
+
+fn writer() -> PatchParams {
+    PatchParams::apply("backlot-rollout")
+}
+
+fn in_time<T>(
+    work: impl Future<Output = Result<T, Failure>>,
+) -> impl Future<Output = Result<T, Failure>> {
+    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, "its site does not answer");
+    timeout(PATIENCE, Box::pin(work)).map(move |it| it.map_err(late)?)
+}

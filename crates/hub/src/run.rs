@@ -1,0 +1,63 @@
+//! Puts the parts together, each kind of caller on a port of its own.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::get;
+use backlot_kubeio::deadline::with_deadlines;
+use kube::Config;
+use kube::config::AuthInfo;
+use tokio::net::TcpListener;
+
+use crate::context::Hub;
+use crate::settings::Settings;
+use crate::{api, certificates, https, meters, page, rollouts, sites};
+
+const API_PORT: u16 = 6443;
+const DIAL_IN_PORT: u16 = 7443;
+const PAGE_PORT: u16 = 8443;
+const METRICS_PORT: u16 = 8080;
+/// How long a hub that starts waits for its sites, so that watchers do not see their Databases go and come.
+const FIRST_ANSWERS: Duration = Duration::from_secs(10);
+
+/// Runs the hub in the cluster and namespace of `config`, for ever.
+pub async fn run(mut config: Config, settings: Settings) -> anyhow::Result<()> {
+    let hub = Arc::new(Hub::new(with_deadlines(&config.clone().try_into()?)));
+    let tls = certificates::keep(hub.client.clone()).await?;
+    let dial_in = sites::start(&hub, settings.clone()).await;
+    tokio::spawn(https::serve(
+        listen(DIAL_IN_PORT).await?,
+        tls.public.clone(),
+        dial_in,
+    ));
+    let _ = tokio::time::timeout(FIRST_ANSWERS, hub.view.all_connected()).await;
+
+    tokio::spawn(meters::keep(Arc::clone(&hub)));
+    let rollouts = rollouts::start(&hub);
+    tokio::spawn(https::serve(
+        listen(API_PORT).await?,
+        tls.front_proxy,
+        api::app(&hub),
+    ));
+    if settings.page {
+        config.auth_info = AuthInfo::default();
+        let page = page::app(&hub, with_deadlines(&config.try_into()?));
+        tokio::spawn(https::serve(listen(PAGE_PORT).await?, tls.public, page));
+    }
+    let metrics = move || std::future::ready(hub.metrics.text(&hub.view, &rollouts.all()));
+    let plain = Router::new()
+        .route("/healthz", get("ok"))
+        .route("/metrics", get(metrics));
+    tracing::info!("serves");
+    Ok(axum::serve(listen(METRICS_PORT).await?, plain).await?)
+}
+
+async fn listen(port: u16) -> std::io::Result<TcpListener> {
+    let addresses: [SocketAddr; 2] = [
+        (Ipv6Addr::UNSPECIFIED, port).into(),
+        (Ipv4Addr::UNSPECIFIED, port).into(),
+    ];
+    TcpListener::bind(&addresses[..]).await
+}

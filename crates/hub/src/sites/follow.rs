@@ -1,0 +1,188 @@
+//! Keeps the Databases of one site in the view: one watch, and a small request now and then, since a watch that is cut off
+//! looks like one without news.
+//!
+//! Invariant: what a site can make the hub hold is bounded, in the size of each answer and in the sum of its entries.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use backlot_api::fleet::FleetDatabase;
+use backlot_api::{Database, DatabaseClass};
+use backlot_core::fleet::summary;
+use backlot_core::names::is_dns_label;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::deadline::{WATCH_SECONDS, is_watch, with_deadlines};
+use backlot_kubeio::item::Item;
+use futures::StreamExt as _;
+use http_body_util::{BodyStream, StreamBody};
+use kube::api::ListParams;
+use kube::client::Body;
+use kube::runtime::watcher::{Config, Error, Event, watcher};
+use kube::{Api, Client, Resource as _};
+use tokio::time::{Instant, sleep, timeout};
+use tower::BoxError;
+
+use crate::context::Hub;
+
+const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
+/// Kubernetes stores objects of up to 1.5 MiB, so a page of them fits into the longest answer.
+const PAGE: u32 = 10;
+const LONGEST_ANSWER_BYTES: usize = 16 << 20;
+/// Entries of one site as JSON: about 10,000 usual ones.
+const SITE_BYTES: usize = 20 << 20;
+
+pub(super) async fn follow(
+    hub: &Hub,
+    site: &str,
+    client: Client,
+    listed: &mut Option<Instant>,
+) -> Result<Infallible> {
+    let client = with_deadlines(&bounded(hub, site, client));
+    tokio::select! {
+        silent = heartbeats(&client) => silent,
+        broken = watch(hub, site, &client, listed) => broken,
+    }
+}
+
+async fn heartbeats(client: &Client) -> Result<Infallible> {
+    let (classes, one) = (
+        Api::<DatabaseClass>::all(client.clone()),
+        ListParams::default().limit(1),
+    );
+    loop {
+        timeout(HEARTBEAT_DEADLINE, classes.list_metadata(&one))
+            .await
+            .ok()
+            .context("its API server does not answer")??;
+        sleep(HEARTBEAT).await;
+    }
+}
+
+async fn watch(
+    hub: &Hub,
+    site: &str,
+    client: &Client,
+    listed: &mut Option<Instant>,
+) -> Result<Infallible> {
+    let config = Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
+    let mut events = watcher(Api::<Item<Database>>::all(client.clone()), config).boxed();
+    let (view, mut budget, mut arriving) = (&hub.view, Budget::default(), BTreeMap::new());
+    loop {
+        match events
+            .next()
+            .await
+            .context("its watch has ended")?
+            .map_err(cause)?
+        {
+            Event::Init => budget = Budget::default(),
+            Event::InitApply(item) => {
+                let entry = budget.admit(entry(site, &item)?)?;
+                arriving.insert(Key::of(&entry), entry);
+            }
+            Event::InitDone => {
+                view.connect(
+                    site,
+                    client.clone(),
+                    std::mem::take(&mut arriving).into_values().collect(),
+                );
+                listed.get_or_insert(Instant::now());
+                tracing::info!(site, "connected");
+            }
+            Event::Apply(item) => {
+                view.put_database(budget.admit(entry(site, &item)?)?);
+                view.edit_site(site, |it| it.databases = Some(budget.sizes.len()));
+            }
+            Event::Delete(item) => {
+                let key = Key::of(&entry(site, &item)?);
+                budget.release(&key);
+                view.databases.remove(key);
+                view.edit_site(site, |it| it.databases = Some(budget.sizes.len()));
+            }
+        }
+    }
+}
+
+fn cause(error: Error) -> anyhow::Error {
+    match error {
+        Error::InitialListFailed(it) | Error::WatchStartFailed(it) | Error::WatchFailed(it) => {
+            it.into()
+        }
+        other => other.into(),
+    }
+}
+
+fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
+    // Names become parts of paths, and with a dot one could pass for a Database of another site.
+    let key = Key::of(item);
+    ensure!(
+        is_dns_label(&key.namespace) && is_dns_label(&key.name),
+        "it lists {key}, which is no name of a Database"
+    );
+    Ok(item.0.as_ref().map_or_else(
+        |_| summary::unreadable(site, item.meta()),
+        |it| summary::of(site, it),
+    ))
+}
+
+#[derive(Default)]
+struct Budget {
+    sizes: BTreeMap<Key, usize>,
+    sum: usize,
+}
+
+impl Budget {
+    fn admit(&mut self, entry: FleetDatabase) -> Result<FleetDatabase> {
+        let (key, size) = (Key::of(&entry), serde_json::to_vec(&entry)?.len().max(2048));
+        self.release(&key);
+        self.sum += size;
+        self.sizes.insert(key, size);
+        if self.sum > SITE_BYTES {
+            bail!(
+                "its Databases are more than the hub keeps of one site; see the namespace {}",
+                Key::of(&entry).namespace
+            );
+        }
+        Ok(entry)
+    }
+
+    fn release(&mut self, key: &Key) {
+        self.sum -= self.sizes.remove(key).unwrap_or(0);
+    }
+}
+
+/// The same client; its requests are counted, and an answer or a line of a watch that is too long is an error.
+fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
+    let (requests, site) = (hub.metrics.requests.clone(), site.to_owned());
+    let service = tower::service_fn(move |request: http::Request<Body>| {
+        requests
+            .get_or_create(&vec![
+                ("site", site.clone()),
+                ("method", request.method().to_string()),
+            ])
+            .inc();
+        let client = client.clone();
+        async move {
+            let (is_watch, mut bytes) = (is_watch(&request), 0);
+            let (head, body) = client.send(request).await?.into_parts();
+            let has_lines = is_watch && head.status.is_success();
+            let frames = BodyStream::new(body).map(move |frame| {
+                let frame = frame?;
+                let data = frame.data_ref().map_or(&[][..], |it| it);
+                bytes = data.len()
+                    + if has_lines && data.contains(&b'\n') {
+                        0
+                    } else {
+                        bytes
+                    };
+                (bytes <= LONGEST_ANSWER_BYTES)
+                    .then_some(frame)
+                    .ok_or_else(|| BoxError::from("the answer is too long"))
+            });
+            Ok::<_, kube::Error>(http::Response::from_parts(head, StreamBody::new(frames)))
+        }
+    });
+    Client::new(service, "default")
+}

@@ -1,0 +1,186 @@
+//! What the hub knows of all sites; in memory only.
+//!
+//! Invariant: a Database leaves the view when its site says that it is gone, or the site is taken out of the fleet. Silence
+//! removes nothing.
+
+mod store;
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use backlot_api::fleet::{
+    FleetDatabase, FleetSite, FleetSiteSpec, FleetSiteStatus, FleetUsage, Source,
+};
+use backlot_core::fleet::rollout::Fleet;
+use backlot_core::fleet::summary;
+use backlot_kubeio::cache::Key;
+use http::StatusCode;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::{Client, ResourceExt as _};
+
+pub(crate) use store::Change;
+pub use store::{Entry, Store};
+
+use crate::failure::Failure;
+
+/// What the hub knows.
+#[derive(Default)]
+pub struct View {
+    /// The sites.
+    pub sites: Store<FleetSite>,
+    /// Their Databases.
+    pub databases: Store<FleetDatabase>,
+    /// What those have reserved.
+    pub usages: Store<FleetUsage>,
+    /// Of the sites that are connected. Held while a site comes or goes, so that [`Self::fleet`] sees all of that or nothing.
+    clients: Mutex<BTreeMap<String, Client>>,
+}
+
+impl View {
+    /// All of it at this moment.
+    pub(crate) fn fleet(&self) -> Fleet {
+        let _still = self.clients();
+        let connected_since = |site: &FleetSite| {
+            Some(
+                site.status
+                    .as_ref()
+                    .filter(|it| it.connected)?
+                    .since
+                    .as_ref()?
+                    .0,
+            )
+        };
+        Fleet {
+            now: now(),
+            sites: self
+                .sites
+                .all()
+                .iter()
+                .map(|it| (it.name_any(), connected_since(it)))
+                .collect(),
+            databases: self
+                .databases
+                .all()
+                .into_iter()
+                .map(|it| (it.address(), it))
+                .collect(),
+            dry_runs: BTreeMap::new(),
+        }
+    }
+
+    /// The way to a site's API server.
+    pub(crate) fn client(&self, site: &str) -> Result<Client, Failure> {
+        let away = || {
+            Failure::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("site {site} is not connected"),
+            )
+        };
+        self.clients().get(site).cloned().ok_or_else(away)
+    }
+
+    pub(crate) async fn all_connected(&self) {
+        while let (revision, sites) = self.sites.list()
+            && sites.iter().any(|it| self.client(it.site()).is_err())
+        {
+            self.sites.after(revision).await;
+        }
+    }
+
+    /// A site is part of the fleet. What is known of it stays.
+    pub(crate) fn add_site(&self, name: &str, source: Source) {
+        let mut site = FleetSite::new(name, FleetSiteSpec { source });
+        let known = self
+            .sites
+            .get(&Key::global(name))
+            .and_then(|it| it.status.clone());
+        site.status = Some(known.unwrap_or(FleetSiteStatus {
+            since: Some(Time(now())),
+            message: Some("it has not answered yet".to_owned()),
+            ..FleetSiteStatus::default()
+        }));
+        self.sites.put(site);
+    }
+
+    pub(crate) fn remove_site(&self, site: &str) {
+        let mut clients = self.clients();
+        clients.remove(site);
+        self.sites.remove(Key::global(site));
+        self.databases.replace(site, []);
+    }
+
+    /// A site has listed all its Databases.
+    pub(crate) fn connect(&self, site: &str, client: Client, databases: Vec<FleetDatabase>) {
+        let (mut clients, count) = (self.clients(), databases.len());
+        self.databases
+            .replace(site, databases.into_iter().map(|it| self.dated(it)));
+        let is_back = clients.insert(site.to_owned(), client).is_none();
+        self.edit_site(site, |it| {
+            (it.connected, it.databases, it.message) = (true, Some(count), None);
+            it.since = is_back.then(|| Time(now())).or(it.since.take());
+        });
+    }
+
+    /// A site does not answer, and why.
+    pub(crate) fn disconnect(&self, site: &str, why: &str) {
+        let (mut clients, now) = (self.clients(), now());
+        let was_here = clients.remove(site).is_some();
+        for database in self.databases.of_site(site).iter().filter(|_| was_here) {
+            self.databases.put(self.dated(summary::away(database, now)));
+        }
+        self.edit_site(site, |it| {
+            (it.connected, it.message) = (false, Some(summary::line(why)));
+            it.since = was_here.then_some(Time(now)).or(it.since.take());
+        });
+    }
+
+    pub(crate) fn put_database(&self, database: FleetDatabase) {
+        self.databases.put(self.dated(database));
+    }
+
+    pub(crate) fn edit_site(&self, site: &str, edit: impl FnOnce(&mut FleetSiteStatus)) {
+        if let Some(mut site) = self.sites.get(&Key::global(site)).as_deref().cloned() {
+            edit(site.status.get_or_insert_default());
+            self.sites.put(site);
+        }
+    }
+
+    /// With the time since which its status is known.
+    fn dated(&self, mut database: FleetDatabase) -> FleetDatabase {
+        let known = self.databases.get(&Key::of(&database));
+        let status = database.status.get_or_insert_default();
+        status.known_since = known.as_ref().and_then(|it| it.state().known_since.clone());
+        if known.is_none_or(|it| it.state() != status) {
+            status.known_since = Some(Time(now()));
+        }
+        database
+    }
+
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<String, Client>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// In whole seconds, as Kubernetes stores times: what is read back must compare equal.
+fn now() -> Timestamp {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
+}
+
+impl Entry for FleetSite {
+    fn site(&self) -> &str {
+        self.metadata.name.as_deref().unwrap_or_default()
+    }
+}
+
+impl Entry for FleetDatabase {
+    fn site(&self) -> &str {
+        &self.spec.site
+    }
+}
+
+impl Entry for FleetUsage {
+    fn site(&self) -> &str {
+        &self.spec.site
+    }
+}

@@ -1,0 +1,62 @@
+{{- if .Values.hub.enabled }}
+{{- $hub := .Values.hub }}
+{{- $subjects := dict "kind" "ServiceAccount" "name" "backlot-hub" "namespace" $hub.namespace | list | toJson }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: backlot-hub}
+rules:
+- {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
+- {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1alpha1.fleet.backlot.dev], verbs: [get, patch]}
+- {apiGroups: [backlot.dev], resources: [rollouts], verbs: [list, watch]}
+- {apiGroups: [backlot.dev], resources: [rollouts/status], verbs: [update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: backlot-hub}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: backlot-hub}
+subjects: {{ $subjects }}
+---
+# Sites, its certificate, and usage.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
+rules:
+- {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create]}
+- {apiGroups: [""], resources: [configmaps], verbs: [list, create, update]}
+{{- with $hub.clusterProfiles.namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: backlot-hub-inventory, namespace: {{ . }}}
+rules:
+- {apiGroups: [multicluster.x-k8s.io], resources: [clusterprofiles], verbs: [list, watch]}
+{{- end }}
+{{- range $role, $namespace := dict "backlot-hub" $hub.namespace "backlot-hub-inventory" $hub.clusterProfiles.namespace "extension-apiserver-authentication-reader" "kube-system" }}
+{{- if $namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: backlot-{{ trimPrefix "backlot-" $role }}, namespace: {{ $namespace }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $role }}}
+subjects: {{ $subjects }}
+{{- end }}
+{{- end }}
+---
+# Roles for people (docs/hub.md). They are no part of view, edit and admin: a namespace here need not be the same team's
+# as the one of that name at a site.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: backlot-fleet-view}
+rules:
+- {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases, fleetsites, fleetusages], verbs: [get, list, watch]}
+- {apiGroups: [backlot.dev], resources: [rollouts], verbs: [get, list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: backlot-fleet-edit}
+rules:
+- {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases, fleetsites, fleetusages], verbs: [get, list, watch]}
+- {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases], verbs: [create, update]}
+- {apiGroups: [fleet.backlot.dev], resources: [fleetsites], verbs: [update]}
+- {apiGroups: [backlot.dev], resources: [rollouts], verbs: [get, list, watch, create, update, patch, delete]}
+{{- end }}

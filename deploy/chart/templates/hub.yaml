@@ -1,0 +1,138 @@
+{{- if .Values.hub.enabled }}
+{{- $hub := .Values.hub }}
+{{- if eq $hub.namespace .Release.Namespace }}
+{{- fail "hub.namespace: choose another than the operator's. The hub reads all Secrets there, and the keys of backups are not for it" }}
+{{- end }}
+{{- if and $hub.localSite (eq .Values.site.access "None") }}
+{{- fail "hub.localSite needs site.access View or Edit" }}
+{{- end }}
+{{- if $hub.createNamespace }}
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: {{ $hub.namespace }}
+  labels: {pod-security.kubernetes.io/enforce: restricted}
+  # It has the sites and the usage of a year.
+  annotations: {helm.sh/resource-policy: keep}
+{{- end }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: backlot-hub
+  namespace: {{ $hub.namespace }}
+  annotations: {{ toJson $hub.serviceAccountAnnotations }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
+data:
+  providers.json: {{ dict "providers" $hub.clusterProfiles.providers | toJson | quote }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: backlot-hub
+  namespace: {{ $hub.namespace }}
+  labels: {app.kubernetes.io/name: backlot-hub}
+spec:
+  # A site dials in to one process (docs/adr/0025).
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: backlot-hub}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: backlot-hub}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8080"}
+    spec:
+      serviceAccountName: backlot-hub
+      {{- include "backlot.pod" . | nindent 6 }}
+      {{- include "backlot.impatient" . | nindent 6 }}
+      volumes:
+        - {name: plugins, emptyDir: {}}
+        - {name: settings, configMap: {name: backlot-hub}}
+      initContainers:
+        {{- range $index, $plugin := $hub.plugins }}
+        - name: plugin-{{ $index }}
+          image: {{ $plugin.image }}
+          command: {{ toJson $plugin.command }}
+          volumeMounts: [{name: plugins, mountPath: /plugins}]
+          {{ include "backlot.restricted" $ }}
+        {{- end }}
+      containers:
+        - name: hub
+          image: {{ include "backlot.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command:
+            - /backlot-hub
+            - serve
+            {{- with $hub.localSite }}
+            - --local-site={{ . }}
+            {{- end }}
+            {{- with $hub.clusterProfiles.namespace }}
+            - --clusterprofile-namespace={{ . }}
+            - --clusterprofile-provider-file=/settings/providers.json
+            {{- end }}
+            {{- if $hub.page.enabled }}
+            - --page
+            {{- end }}
+          env:
+            - {name: BACKLOT_LOG, value: {{ .Values.log | quote }}}
+            - {name: MALLOC_ARENA_MAX, value: "1"}
+          ports:
+            - {name: api, containerPort: 6443}
+            - {name: dial-in, containerPort: 7443}
+            - {name: page, containerPort: 8443}
+            - {name: http, containerPort: 8080}
+          volumeMounts:
+            - {name: plugins, mountPath: /plugins, readOnly: true}
+            - {name: settings, mountPath: /settings}
+          readinessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 12}
+          resources: {{ toYaml $hub.resources | nindent 12 }}
+          {{ include "backlot.restricted" . }}
+{{- range $port, $service := dict "api" (dict "enabled" true "type" "ClusterIP") "dial-in" $hub.dialIn "page" $hub.page }}
+{{- if $service.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: backlot-{{ eq $port "api" | ternary "hub" $port }}
+  namespace: {{ $hub.namespace }}
+  annotations: {{ default dict $service.annotations | toJson }}
+spec:
+  type: {{ $service.type }}
+  selector: {app.kubernetes.io/name: backlot-hub}
+  # A hub that starts waits for its sites.
+  publishNotReadyAddresses: {{ eq $port "dial-in" }}
+  ports: [{name: https, port: 443, targetPort: {{ $port }}{{ with $service.nodePort }}, nodePort: {{ . }}{{ end }}}]
+{{- end }}
+{{- end }}
+---
+# The hub writes caBundle.
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v1alpha1.fleet.backlot.dev}
+spec:
+  group: fleet.backlot.dev
+  version: v1alpha1
+  groupPriorityMinimum: 1000
+  versionPriority: 10
+  service: {name: backlot-hub, namespace: {{ $hub.namespace }}}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: backlot-hub}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: api}{{ if $hub.page.enabled }}, {port: page}{{ end }}{{ if $hub.dialIn.enabled }}, {port: dial-in}{{ end }}]
+    {{- with .Values.networkPolicy.metricsFrom }}
+    - {ports: [{port: http}], from: {{ toJson . }}}
+    {{- end }}
+{{- end }}
+{{- end }}

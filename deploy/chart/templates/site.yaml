@@ -1,0 +1,98 @@
+{{- if and .Values.site.dialSecret (eq .Values.site.access "None") }}
+{{- fail "site.dialSecret needs site.access View or Edit" }}
+{{- end }}
+{{- if ne .Values.site.access "None" }}
+{{- $users := printf "system:serviceaccount:%s:backlot-site" .Release.Namespace | append .Values.site.users }}
+{{- if and .Values.hub.enabled .Values.hub.localSite }}
+{{- $users = printf "system:serviceaccount:%s:backlot-hub" .Values.hub.namespace | append $users }}
+{{- end }}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: backlot-site, namespace: {{ .Release.Namespace }}}
+---
+# What a hub may do here: nothing with pods or Secrets, and it deletes nothing.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: {{ .Release.Namespace }}-backlot-site}
+rules:
+- {apiGroups: [backlot.dev], resources: [databases], verbs: [get, list, watch]}
+- {apiGroups: [backlot.dev], resources: [databaseclasses, databaseimages], verbs: [get, list]}
+- {apiGroups: [backlot.dev], resources: [backups], verbs: [list]}
+- {apiGroups: [""], resources: [events], verbs: [list]}
+{{- if eq .Values.site.access "Edit" }}
+- {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
+# For plans.
+- {apiGroups: [backlot.dev], resources: [databasequotas], verbs: [list]}
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: {{ .Release.Namespace }}-backlot-site}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-backlot-site}
+subjects:
+{{- range $users }}
+- {apiGroup: rbac.authorization.k8s.io, kind: User, name: {{ quote . }}}
+{{- end }}
+{{- if eq .Values.site.access "Edit" }}
+---
+# With `patch` alone, who took over a hub could have every Database deleted by an owner that does not exist, or open it to
+# the world.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: {{ .Release.Namespace }}-backlot-site}
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - {name: hubs-account, expression: {{ toJson $users | printf "request.userInfo.username in %s" | quote }}}
+  matchConstraints:
+    resourceRules:
+      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases]}
+  variables:
+    - {name: is, expression: dyn(object)}
+    # A new one is compared with the defaults.
+    - name: was
+      expression: >-
+        oldObject != null ? dyn(oldObject) :
+          dyn({'metadata': dyn({}), 'spec': dyn({'deletionPolicy': dyn('Retain'), 'paused': dyn(false), 'placement': dyn({})})})
+  validations:
+    - message: A hub sets only version, members, resources, storage and config of a Database.
+      expression: >-
+        [variables.is, variables.was].all(state, state.spec.all(field,
+          field in ['class', 'config', 'members', 'resources', 'storage', 'version'] ||
+          variables.is.spec[?field] == variables.was.spec[?field])) &&
+        ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: {{ .Release.Namespace }}-backlot-site}
+spec: {policyName: {{ .Release.Namespace }}-backlot-site, validationActions: [Deny]}
+{{- end }}
+{{- if .Values.site.dialSecret }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: backlot-dial, namespace: {{ .Release.Namespace }}}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: backlot-dial}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: backlot-dial}
+    spec:
+      serviceAccountName: backlot-site
+      {{- include "backlot.pod" . | nindent 6 }}
+      {{- include "backlot.impatient" . | nindent 6 }}
+      volumes: [{name: hub, secret: {secretName: {{ quote .Values.site.dialSecret }}}}]
+      containers:
+        - name: dial
+          image: {{ include "backlot.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [/backlot-hub, dial, /hub]
+          env: [{name: BACKLOT_LOG, value: {{ .Values.log | quote }}}]
+          volumeMounts: [{name: hub, mountPath: /hub}]
+          resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 128Mi}}
+          {{ include "backlot.restricted" . }}
+{{- end }}
+{{- end }}
