@@ -155,7 +155,7 @@ impl Scene {
 }
 
 /// Runs a developer command.
-fn xtask(arguments: &[&str]) -> Result<String> {
+pub fn xtask(arguments: &[&str]) -> Result<String> {
     run("xtask", arguments, "")
 }
 
@@ -169,11 +169,14 @@ pub fn backlot_with(arguments: &[&str], input: &str) -> Result<String> {
     run("backlot", arguments, input)
 }
 
-fn run(program: &str, arguments: &[&str], input: &str) -> Result<String> {
-    let xtask = std::env::var_os(XTASK)
-        .with_context(|| format!("{XTASK} is not set; run `cargo xtask e2e`"))?;
-    let path = std::path::Path::new(&xtask).with_file_name(program);
-    let mut command = Command::new(path);
+/// A program of this checkout, for a test or for `xtask` itself: it lies beside that.
+pub(crate) fn program(name: &str) -> Result<std::path::PathBuf> {
+    let xtask = std::env::var_os(XTASK).map_or_else(std::env::current_exe, |it| Ok(it.into()))?;
+    Ok(xtask.with_file_name(name))
+}
+
+fn run(name: &str, arguments: &[&str], input: &str) -> Result<String> {
+    let mut command = Command::new(program(name)?);
     command
         .args(arguments)
         .stdin(Stdio::piped())
@@ -189,7 +192,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<String> {
     if !output.status.success() {
         let said = [output.stdout, output.stderr].concat();
         bail!(
-            "{program} {}: {}: {}",
+            "{name} {}: {}: {}",
             arguments.join(" "),
             output.status,
             String::from_utf8_lossy(&said).trim()

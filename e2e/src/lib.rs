@@ -2,9 +2,11 @@
 //! kubectl and the binding Secrets. Invariant: nothing here knows a database engine; what differs
 //! by type is data beside its image (`images/<type>/test/`).
 
+pub mod browser;
 pub mod cluster;
 pub mod database;
 pub mod faults;
+pub mod fleet;
 pub mod knocker;
 pub mod kubectl;
 pub mod load;

@@ -24,7 +24,7 @@ const EXTERNAL_DNS: &str = "v0.21.0";
 /// Its experimental definitions still serve the version of `TLSRoute` that this external-dns reads.
 const GATEWAY_API: &str = "sigs.k8s.io/gateway-api@v1.5.1";
 /// From conda-forge; Debian has no Gateway.
-const TRAEFIK: &str = "traefik=3.7.1";
+const TRAEFIK: &str = "3.7.1";
 
 /// A program in a network namespace. It ends with this value.
 pub struct Daemon(Child);
@@ -124,12 +124,7 @@ impl Outside {
 
     /// The Gateway that `cargo xtask install` names, on the machine of the control plane.
     fn gateway(&self, scene: &Scene) -> Result<Daemon> {
-        let folder = cache()?.join("tools").join(TRAEFIK.replace('=', "-"));
-        if !folder.join("bin/traefik").exists() {
-            let mut micromamba = Command::new("micromamba");
-            micromamba.args(["create", "-qy", "-c", "conda-forge", TRAEFIK, "-p"]);
-            passed_through(micromamba.arg(&folder)).context("the Gateway needs micromamba")?;
-        }
+        let traefik = packages::from_conda_forge("traefik", TRAEFIK)?;
         let module = run("go", ["mod", "download", "-json", GATEWAY_API])?;
         let module: serde_json::Value = serde_json::from_str(&module)?;
         let kinds = format!(
@@ -166,7 +161,7 @@ impl Outside {
         }
         let mut command = within(&self.cluster.network());
         command
-            .arg(folder.join("bin/traefik"))
+            .arg(traefik)
             .env("KUBECONFIG", self.cluster.kubeconfig())
             .args([
                 "--entrypoints.tls.address=:8443",

@@ -6,15 +6,13 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
+use crate::fleet::SYSTEM;
 use crate::kubectl::Kubectl;
-
-/// Where the operator runs.
-const OPERATOR: &str = "backlot-system";
 
 /// Makes a store that has the name of the namespace, and answers that.
 pub fn make(kubectl: &Kubectl) -> Result<String> {
     let name = kubectl.namespace.clone();
-    let metadata = json!({"name": name, "namespace": OPERATOR});
+    let metadata = json!({"name": name, "namespace": SYSTEM});
     let claim =
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     let namespaces = json!({"matchLabels": {"kubernetes.io/metadata.name": name}});
@@ -48,7 +46,7 @@ pub fn remove(kubectl: &Kubectl) -> Result<()> {
 
 fn of_operator(kubectl: &Kubectl) -> Kubectl {
     let mut other = kubectl.clone();
-    OPERATOR.clone_into(&mut other.namespace);
+    SYSTEM.clone_into(&mut other.namespace);
     other
 }
 

@@ -20,3 +20,10 @@ pub fn cargo() -> Command {
     cargo.current_dir(checkout());
     cargo
 }
+
+/// Builds `backlot`, which tests and demos find beside this program.
+pub fn build_command_line() -> anyhow::Result<()> {
+    backlot_dev_cluster::process::passed_through(
+        cargo().args(["build", "--quiet", "--locked", "--bin", "backlot"]),
+    )
+}

@@ -20,13 +20,28 @@ const NAMESPACE: &str = "demo";
 const RECORDS: u32 = 100;
 
 /// What was done, for the table at the end.
-struct Story {
+pub struct Story {
     began: Instant,
     rows: Vec<(String, f64)>,
 }
 
 impl Story {
-    fn step(&mut self, what: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub fn new() -> Self {
+        Self {
+            began: Instant::now(),
+            rows: vec![],
+        }
+    }
+
+    pub fn print(&self) {
+        println!("\n{:>8}  what was done", "seconds");
+        for (what, took) in &self.rows {
+            println!("{took:>8.1}  {what}");
+        }
+        println!("{:>8.1}  in all\n", self.began.elapsed().as_secs_f64());
+    }
+
+    pub fn step(&mut self, what: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
         println!("• {what} …");
         let start = Instant::now();
         work().with_context(|| what.to_owned())?;
@@ -40,10 +55,7 @@ impl Story {
 /// Runs the demo on a local cluster, which it brings up.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let cluster = install::local_cluster(&arguments.cluster)?;
-    let mut story = Story {
-        began: Instant::now(),
-        rows: vec![],
-    };
+    let mut story = Story::new();
     story.step("build and start a Kubernetes of three nodes", || {
         up(&cluster, Options::default())
     })?;
@@ -207,7 +219,7 @@ fn kill_member(story: &mut Story, database: &Database) -> Result<()> {
 }
 
 /// Name and text of a type's example.
-fn example(profile: &Profile) -> Result<(String, String)> {
+pub fn example(profile: &Profile) -> Result<(String, String)> {
     let path = checkout()
         .join("examples")
         .join(format!("{}.yaml", profile.class));
@@ -222,11 +234,7 @@ fn example(profile: &Profile) -> Result<(String, String)> {
 }
 
 fn print_end(story: &Story, kubectl: &Kubectl, databases: &[Database]) -> Result<()> {
-    println!("\n{:>8}  what was done", "seconds");
-    for (what, took) in &story.rows {
-        println!("{took:>8.1}  {what}");
-    }
-    println!("{:>8.1}  in all\n", story.began.elapsed().as_secs_f64());
+    story.print();
     println!("{}", kubectl.run(&["get", "databases"])?);
     let first = databases
         .first()

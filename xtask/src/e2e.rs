@@ -71,10 +71,7 @@ fn test(arguments: &Arguments, cluster: &Layout) -> Result<()> {
 /// cargo, whose tests find the cluster.
 fn cargo(cluster: &Layout) -> Result<Command> {
     let mut cargo = crate::cargo::cargo();
-    // They find it beside this program.
-    passed_through(
-        crate::cargo::cargo().args(["build", "--quiet", "--locked", "--bin", "backlot"]),
-    )?;
+    crate::cargo::build_command_line()?;
     cargo
         .envs(cluster.environment())
         .env("BACKLOT_KUBECONFIG", cluster.kubeconfig())

@@ -3,6 +3,7 @@
 mod bench;
 mod cargo;
 mod demo;
+mod demo_fleet;
 mod dist;
 mod e2e;
 mod image;
@@ -40,6 +41,8 @@ enum Command {
     Mutants,
     /// One operator, several databases: create, use, change, break, verify.
     Demo(install::Arguments),
+    /// Two clusters and a hub: one view, a patch in waves, a site cut off.
+    DemoFleet(install::Types),
 }
 
 fn main() -> ExitCode {
@@ -66,6 +69,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Bench(arguments) => bench::run(&arguments),
         Command::E2e(arguments) => e2e::run(&arguments),
         Command::Mutants => mutants::run(),
+        Command::DemoFleet(types) => demo_fleet::run(&types),
         Command::Demo(arguments) => demo::run(&arguments),
     }
 }

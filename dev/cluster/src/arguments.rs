@@ -45,6 +45,16 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Let pods of this local cluster and of another reach each other's API server and node ports.
+    Peer {
+        /// The other cluster.
+        other: String,
+    },
+    /// Lose all between the two, until the next peer.
+    Cut {
+        /// The other cluster.
+        other: String,
+    },
     /// Run the storage driver's tests, which include the CSI project's conformance suite.
     CsiSanity,
     /// Prove, on clusters of its own, that the local cluster keeps its promises.

@@ -103,6 +103,11 @@ impl Layout {
         self.directory.join("pki")
     }
 
+    /// The API server's `AuthenticationConfiguration`, which it reads again when it changes. `up` empties it.
+    pub fn authentication(&self) -> PathBuf {
+        self.directory.join("authentication.json")
+    }
+
     /// Output of the programs.
     pub fn logs(&self) -> PathBuf {
         self.directory.join("logs")

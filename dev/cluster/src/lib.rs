@@ -28,6 +28,7 @@ use machine::slots::running;
 pub use arguments::Arguments;
 pub use layout::{CONTROL_PLANE, Layout, Node, cache, checkout};
 pub use local::{down, up};
+pub use machine::peering::{cut, open_node_ports, peer};
 pub use programs::control_plane::Options;
 pub use programs::images::{ctr, on_every_node};
 pub use programs::parts::ControlPlaneParts;
@@ -60,6 +61,8 @@ pub fn run(arguments: Arguments) -> Result<()> {
             // It becomes kubectl, so that signals, terminal and exit code are kubectl's own.
             Err(kubectl()?.command(arguments).exec()).context("start kubectl")
         }
+        (Command::Peer { other }, _) => peer(&layout, &Layout::new(&other)?),
+        (Command::Cut { other }, _) => cut(&layout, &Layout::new(&other)?),
         (Command::CsiSanity, _) => csi_sanity(),
         (Command::Selftest, Provider::Local) => local::selftest(),
         (Command::Selftest, Provider::Current | Provider::Kind) => {

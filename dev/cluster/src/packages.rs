@@ -40,6 +40,25 @@ pub fn ensure(needs: &[Need]) -> Result<()> {
     installed.with_context(|| format!("cannot install {names}"))
 }
 
+/// A program that Debian lacks, from conda-forge's package of that name; it is kept in the cache.
+pub fn from_conda_forge(name: &str, version: &str) -> Result<std::path::PathBuf> {
+    let folder = crate::layout::cache()?.join(format!("tools/{name}-{version}"));
+    let program = folder.join("bin").join(name);
+    if !program.exists() {
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args([
+            "create",
+            "-qy",
+            "-c",
+            "conda-forge",
+            &format!("{name}={version}"),
+            "-p",
+        ]);
+        capture(micromamba.arg(&folder)).with_context(|| format!("{name} needs micromamba"))?;
+    }
+    Ok(program)
+}
+
 fn install(packages: &[&str]) -> Result<()> {
     let mut install = apt();
     install.args(["install", "--yes", "--no-install-recommends"]);

@@ -4,6 +4,7 @@
 mod backup;
 pub mod failover;
 mod fleet;
+mod hub;
 mod skeleton;
 mod table;
 mod witness;
@@ -28,6 +29,8 @@ enum Suite {
     Failover(failover::Arguments),
     /// One operator with many databases, beside a client that only writes their objects.
     Fleet(fleet::Arguments),
+    /// The hub's memory, requests and page, with many databases at several sites.
+    Hub(hub::Arguments),
     /// Speed, memory and size of backups and restores, beside zstd and restic.
     Backup(backup::Arguments),
 }
@@ -38,6 +41,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Suite::Skeleton(arguments) => skeleton::run(arguments),
         Suite::Failover(arguments) => failover::run(arguments),
         Suite::Fleet(arguments) => fleet::run(arguments),
+        Suite::Hub(arguments) => hub::run(arguments),
         Suite::Backup(arguments) => backup::run(arguments),
     }
 }

@@ -37,11 +37,19 @@ pub struct Authority {
 impl Authority {
     /// Reads the authority, or founds it.
     pub fn open(layout: &Layout) -> Result<Self> {
-        let directory = layout.certificates();
+        Self::open_in(layout.certificates(), "backlot-development-cluster")
+    }
+
+    /// The authority by which aggregated API servers know the API server. It must not be that of users.
+    pub fn front_proxy(&self) -> Result<Self> {
+        Self::open_in(self.directory.join("front-proxy"), "backlot-front-proxy")
+    }
+
+    fn open_in(directory: PathBuf, name: &str) -> Result<Self> {
         let files = identity(&directory, "ca");
         if !files.certificate.exists() {
             let key = KeyPair::generate().context("make the authority's key")?;
-            let mut params = params("backlot-development-cluster", None);
+            let mut params = params(name, None);
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.key_usages = vec![
                 KeyUsagePurpose::KeyCertSign,

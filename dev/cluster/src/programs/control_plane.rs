@@ -174,6 +174,12 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
     let client = authority.client("kubelet-client", "kube-apiserver", ADMINISTRATORS)?;
     let root = authority.files();
     let (signing, checking) = authority.token_keys()?;
+    let front_proxy = authority.front_proxy()?;
+    let proxy = front_proxy.client("client", "front-proxy", "front-proxy")?;
+    write(
+        &layout.authentication(),
+        r#"{"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration"}"#,
+    )?;
     let policy = layout.logs().with_file_name("audit-policy.yaml");
     std::fs::write(
         &policy,
@@ -188,12 +194,23 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
         "--authorization-mode=Node,RBAC".to_owned(),
         "--enable-admission-plugins=NodeRestriction".to_owned(),
         "--allow-privileged=true".to_owned(),
-        // Webhooks are called at their pods, for there is no kube-proxy here.
+        // Webhooks and aggregated API servers are called at their pods, for there is no kube-proxy here.
         "--enable-aggregator-routing=true".to_owned(),
         "--kubelet-preferred-address-types=InternalIP".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
         "--audit-log-maxsize=20".to_owned(),
         "--audit-log-maxbackup=1".to_owned(),
+        "--requestheader-allowed-names=front-proxy".to_owned(),
+        "--requestheader-username-headers=X-Remote-User".to_owned(),
+        "--requestheader-group-headers=X-Remote-Group".to_owned(),
+        "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
+        file(
+            "requestheader-client-ca-file",
+            &front_proxy.files().certificate,
+        ),
+        file("proxy-client-cert-file", &proxy.certificate),
+        file("proxy-client-key-file", &proxy.key),
+        file("authentication-config", &layout.authentication()),
         file("audit-policy-file", &policy),
         file("audit-log-path", &layout.logs().join("audit.log")),
         file("client-ca-file", &root.certificate),

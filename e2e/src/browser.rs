@@ -1,0 +1,35 @@
+//! Runs the scripts of `e2e/browser`, which drive the machine's Chromium.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::Result;
+use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::{cache, packages};
+use serde_json::Value;
+
+use crate::profile::checkout;
+
+/// Runs a script, which finds `given` in its environment. Screenshots go to `screenshots` in the cache.
+pub fn run(script: &str, given: &Value) -> Result<()> {
+    packages::ensure(&[("chromium", "chromium")])?;
+    let (source, tools) = (
+        checkout().join("e2e/browser"),
+        cache()?.join("tools/browser"),
+    );
+    fs::create_dir_all(&tools)?;
+    fs::copy(source.join("package.json"), tools.join("package.json"))?;
+    passed_through(
+        Command::new("npm")
+            .args(["install", "--silent", "--ignore-scripts"])
+            .current_dir(&tools),
+    )?;
+    let mut node = Command::new("node");
+    node.env("NODE_PATH", tools.join("node_modules"))
+        .env("SCREENSHOTS", cache()?.join("screenshots"));
+    passed_through(
+        node.env("GIVEN", given.to_string())
+            .env("NO_PROXY", "*")
+            .arg(source.join(script)),
+    )
+}

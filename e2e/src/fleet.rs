@@ -1,0 +1,189 @@
+//! Local clusters as sites of a fleet, set up by the steps of docs/hub.md.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_dev_cluster::process::{capture, run};
+use backlot_dev_cluster::{Layout, open_node_ports, peer};
+use serde_json::{Value, json};
+
+use crate::cluster::{program, xtask};
+use crate::database::Database;
+use crate::kubectl::{Kubectl, wait_for};
+use crate::profile::{Profile, checkout};
+
+/// Namespace of the hub.
+pub const HUB: &str = "backlot-hub";
+/// Namespace of the operator.
+pub const SYSTEM: &str = "backlot-system";
+/// The version of a class that [`Site::offer_patch`] adds.
+pub const PATCHED: &str = "patched";
+const PAGE_PORT: u16 = 30443;
+const DIAL_IN_PORT: u16 = 30444;
+
+/// A local cluster on which Backlot is installed.
+pub struct Site {
+    /// Its name in the fleet.
+    pub name: &'static str,
+    /// The cluster.
+    pub cluster: Layout,
+}
+
+impl Site {
+    /// kubectl in a namespace.
+    pub fn kubectl(&self, namespace: &str) -> Kubectl {
+        Kubectl::with(self.cluster.environment(), namespace)
+    }
+
+    /// The command line, with spaces between the arguments.
+    pub fn command_line(&self, arguments: &str) -> Result<Command> {
+        let mut command = Command::new(program("backlot")?);
+        command
+            .envs(self.cluster.environment())
+            .args(arguments.split(' '));
+        Ok(command)
+    }
+
+    /// Runs it, and answers what it prints.
+    pub fn backlot(&self, arguments: &str) -> Result<String> {
+        capture(&mut self.command_line(arguments)?)
+    }
+
+    /// Changes values of the chart, and waits for its pods.
+    pub fn helm(&self, values: &Value) -> Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, values.to_string())?;
+        let mut helm = Command::new("helm");
+        helm.envs(self.cluster.environment())
+            .args(["upgrade", "backlot"])
+            .arg(checkout().join("deploy/chart"));
+        capture(
+            helm.args(["-n", SYSTEM, "--reset-then-reuse-values", "--wait", "-f"])
+                .arg(file.path()),
+        )
+        .map(drop)
+    }
+
+    /// Runs the hub here, with this cluster as its first site.
+    pub fn become_hub(&self) -> Result<()> {
+        let service = |port| json!({"enabled": true, "type": "NodePort", "nodePort": port});
+        self.helm(&json!({
+            "hub": {"enabled": true, "localSite": self.name, "page": service(PAGE_PORT), "dialIn": service(DIAL_IN_PORT)},
+            "site": {"access": "Edit"},
+        }))?;
+        self.wait_for_site(self.name, "Connected")
+    }
+
+    /// Joins a hub by dialling in, with a new token.
+    pub fn dial_in(&self, hub: &Self) -> Result<()> {
+        peer(&self.cluster, &hub.cluster)?;
+        let token = run("od", ["-An", "-N16", "-tx1", "/dev/urandom"])?.replace([' ', '\n'], "");
+        hub.add_site(self.name, &json!({"token": token}))?;
+        let tls = hub
+            .kubectl(HUB)
+            .get("secret", "backlot-hub-tls")?
+            .context("the hub has no certificate")?;
+        let url = format!("https://{}:{DIAL_IN_PORT}", open_node_ports(&hub.cluster)?);
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "hub"}, "data": {"ca.crt": tls["data"]["ca.crt"]},
+            "stringData": {"url": url, "site": self.name, "token": token, "serverName": "backlot-hub"}});
+        self.kubectl(SYSTEM).apply(&secret.to_string())?;
+        self.helm(&json!({"site": {"access": "Edit", "dialSecret": "hub"}}))?;
+        hub.wait_for_site(self.name, "Connected")
+    }
+
+    /// Of a hub: makes or replaces the Secret of a site.
+    pub fn add_site(&self, site: &str, entries: &Value) -> Result<()> {
+        let metadata = json!({"name": site, "labels": {"backlot.dev/site": site}});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries});
+        self.kubectl(HUB).apply(&secret.to_string()).map(drop)
+    }
+
+    /// Of a hub: waits for these words in the row of a site.
+    pub fn wait_for_site(&self, site: &str, words: &str) -> Result<()> {
+        wait_for(
+            &format!("site {site}: {words}"),
+            Duration::from_mins(3),
+            || {
+                let row = self.kubectl(HUB).run(&["get", "fleetsite", site])?;
+                ensure!(row.contains(words), row);
+                Ok(Some(()))
+            },
+        )
+    }
+
+    /// Of a hub: the address of its page, for this machine.
+    pub fn page(&self) -> Result<String> {
+        Ok(format!(
+            "https://{}:{PAGE_PORT}",
+            open_node_ports(&self.cluster)?
+        ))
+    }
+
+    /// Of a hub: a token of the account `default/dba`, which may do everything with the fleet.
+    pub fn dba(&self) -> Result<String> {
+        let binding = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "dba"},
+            "roleRef": {"kind": "ClusterRole", "name": "backlot-fleet-edit"},
+            "subjects": [{"kind": "ServiceAccount", "namespace": "default", "name": "dba"}, {"kind": "Group", "name": "dba"}]});
+        self.kubectl("default").apply(&binding.to_string())?;
+        self.token("default", "dba")
+    }
+
+    /// A token of an account, which is made if need be.
+    pub fn token(&self, namespace: &str, account: &str) -> Result<String> {
+        let kubectl = self.kubectl(namespace);
+        if kubectl.get("serviceaccount", account)?.is_none() {
+            kubectl.run(&["create", "serviceaccount", account])?;
+        }
+        Ok(kubectl
+            .run(&["create", "token", account])?
+            .trim()
+            .to_owned())
+    }
+
+    /// A kubeconfig for this cluster with these credentials.
+    pub fn kubeconfig(&self, user: Value) -> Result<Value> {
+        let mut file: Value = serde_json::from_slice(&std::fs::read(self.cluster.kubeconfig())?)?;
+        file["users"][0]["user"] = user;
+        Ok(file)
+    }
+
+    /// Creates a Database, and its namespace.
+    pub fn create(
+        &self,
+        namespace: &str,
+        name: &str,
+        profile: &Profile,
+        members: u32,
+    ) -> Result<Database> {
+        let database = Database::new(&self.kubectl(namespace), name, profile);
+        database.kubectl.make_namespace()?;
+        database
+            .kubectl
+            .apply(&database.manifest(members).to_string())?;
+        Ok(database)
+    }
+
+    /// Adds another build of a type's image to its class as [`PATCHED`], and answers that image.
+    pub fn offer_patch(&self, profile: &Profile) -> Result<String> {
+        let (class, kubectl) = (&profile.class, self.kubectl(SYSTEM));
+        let image = xtask(&[
+            "image",
+            "load",
+            &format!("{class}@{}", profile.offers.version),
+            "--cluster",
+            &self.cluster.name,
+        ])?;
+        let present = kubectl.get("databaseclass", class)?.context("no class")?;
+        self.helm(&json!({"classes": {class: [present["spec"]["versions"][0], {"version": PATCHED, "image": image}]}}))?;
+        let inspected = "--for=jsonpath={.status.versions[1].pinnedImage}";
+        kubectl.run(&["wait", "databaseclass", class, inspected, "--timeout=3m"])?;
+        Ok(image)
+    }
+
+    /// Of a hub: creates a Rollout.
+    pub fn roll_out(&self, name: &str, spec: &Value) -> Result<()> {
+        let rollout = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Rollout", "metadata": {"name": name}, "spec": spec});
+        self.kubectl(HUB).apply(&rollout.to_string()).map(drop)
+    }
+}

@@ -1,0 +1,29 @@
+//! The page in a browser; what people do there is in `e2e/browser`.
+
+use anyhow::{Context as _, Result};
+use backlot_dev_cluster::packages;
+use backlot_e2e::browser;
+use serde_json::json;
+
+use crate::scene::{Fleet, in_force};
+
+pub fn people_use_it(fleet: &Fleet) -> Result<()> {
+    let (hub, profile) = (&fleet.east, &fleet.profile);
+    let (key, value) = profile.restart.as_ref().context("no setting")?;
+    fleet.databases[0].edit(&json!({"changes": {"approval": "Manual"}}))?;
+    let given = json!({"page": hub.page()?, "dba": hub.dba()?, "developer": hub.token("shop", "developer")?,
+        "class": profile.class, "memory": profile.memory, "setting": [key, value]});
+    browser::run("page.js", &given)?;
+    in_force(hub, "orders -n shop", key, Some(value))?;
+    in_force(&fleet.west, "cart -n shop", key, Some(value))?;
+    in_force(&fleet.west, "ledger -n billing", key, None)
+}
+
+pub fn people_sign_in_by_oidc(fleet: &Fleet) -> Result<()> {
+    let (hub, folder) = (&fleet.east, tempfile::tempdir()?);
+    let proxy = packages::from_conda_forge("oauth2-proxy", "7.15.1")?;
+    browser::run(
+        "oidc.js",
+        &json!({"page": hub.page()?, "proxy": proxy, "folder": folder.path(), "authentication": hub.cluster.authentication()}),
+    )
+}

@@ -1,0 +1,138 @@
+//! The fleet of this test: `shop/orders` and `billing/ledger` at each of two sites.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use backlot_dev_cluster::{Layout, down};
+use backlot_e2e::cluster::xtask;
+use backlot_e2e::database::Database;
+use backlot_e2e::fleet::{HUB, Site};
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::profile::Profile;
+use serde_json::{Value, json};
+
+pub struct Fleet {
+    pub east: Site,
+    pub west: Site,
+    pub profile: Profile,
+    /// Those of east first. The first has several members and a client, the others one member.
+    pub databases: [Database; 4],
+}
+
+impl Fleet {
+    pub fn new(cluster: &str, profile: Profile) -> Result<Self> {
+        let east = Site {
+            name: "east",
+            cluster: Layout::new(cluster)?,
+        };
+        let west = Site {
+            name: "west",
+            cluster: Layout::new(&format!("{cluster}-west"))?,
+        };
+        xtask(&["cluster", "up", "--name", &west.cluster.name])?;
+        xtask(&[
+            "install",
+            "--cluster",
+            &west.cluster.name,
+            "--type",
+            &profile.class,
+        ])?;
+        let databases = [
+            east.create("shop", "orders", &profile, profile.members)?,
+            east.create("billing", "ledger", &profile, 1)?,
+            west.create("shop", "orders", &profile, 1)?,
+            west.create("billing", "ledger", &profile, 1)?,
+        ];
+        east.become_hub()?;
+        west.dial_in(&east)?;
+        databases
+            .iter()
+            .try_for_each(|it| it.wait_true("Ready").map(drop))?;
+        databases[0].start_client(&xtask(&["image", "load", "client", "--cluster", cluster])?)?;
+        databases[0].write(1, 20)?;
+        Ok(Self {
+            east,
+            west,
+            profile,
+            databases,
+        })
+    }
+
+    /// kubectl at the hub, with spaces between the arguments; answers all that it prints, also when it fails.
+    pub fn kubectl(&self, arguments: &str) -> Result<String> {
+        let output = self
+            .east
+            .kubectl(HUB)
+            .command(&arguments.split(' ').collect::<Vec<_>>())
+            .output()?;
+        Ok(String::from_utf8([output.stderr, output.stdout].concat())?)
+    }
+
+    pub fn clean_up(self) -> Result<()> {
+        down(&self.west.cluster)?;
+        self.east
+            .kubectl(HUB)
+            .run(&["delete", "rollouts", "--all"])?;
+        self.east
+            .helm(&json!({"hub": {"enabled": false}, "site": {"access": "None"}}))?;
+        for namespace in ["shop", "billing", HUB] {
+            self.east.kubectl(namespace).remove_namespace()?;
+        }
+        // Other tests find the class as it was.
+        let patch = r#"[{"op": "remove", "path": "/spec/versions/1"}]"#;
+        self.east
+            .kubectl(HUB)
+            .run(&[
+                "patch",
+                "databaseclass",
+                &self.profile.class,
+                "--type=json",
+                "-p",
+                patch,
+            ])
+            .map(drop)
+    }
+}
+
+#[track_caller]
+pub fn says(text: &str, words: &str) {
+    assert!(text.contains(words), "`{words}` is not in:\n{text}");
+}
+
+pub fn fails_with<T>(outcome: Result<T>, words: &str) -> Result<()> {
+    let Err(error) = outcome else {
+        bail!("it did not fail with `{words}`")
+    };
+    ensure!(
+        format!("{error:#}").contains(words),
+        "`{words}` is not in: {error:#}"
+    );
+    Ok(())
+}
+
+pub fn comes_to_say(words: &str, look: impl Fn() -> Result<String>) -> Result<()> {
+    wait_for(words, Duration::from_mins(4), || {
+        let text = look()?;
+        ensure!(text.contains(words), text);
+        Ok(Some(()))
+    })
+}
+
+/// Fails unless each member says that this value of a setting is in force in its engine.
+pub fn in_force(site: &Site, database: &str, key: &str, value: Option<&str>) -> Result<()> {
+    let status: Value =
+        serde_json::from_str(&site.backlot(&format!("status {database} -o json"))?)?;
+    let members = status["members"]
+        .as_object()
+        .filter(|it| !it.is_empty())
+        .context("no member answers")?;
+    for (name, member) in members {
+        let applied = &member["status"]["config"]["applied"][key];
+        ensure!(
+            applied.as_str() == value,
+            "{name} at {} has {key}={applied}",
+            site.name
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! The other ways to a site, each to `west` under a name of its own; and what a hub may do there.
+
+use anyhow::Result;
+use backlot_e2e::cluster::xtask;
+use backlot_e2e::fleet::{HUB, SYSTEM};
+use serde_json::json;
+
+use crate::scene::{Fleet, comes_to_say, fails_with, says};
+
+pub fn come_and_go(fleet: &Fleet) -> Result<()> {
+    let (hub, west, kubectl) = (&fleet.east, &fleet.west, fleet.east.kubectl(HUB));
+    let token = west.token(SYSTEM, "backlot-site")?;
+    // The plugin is Debian's echo. The hub's image has no libraries, so it brings its own.
+    let copy = "cp /bin/echo /lib/*/libc.so.6 /plugins && cp /lib/*/ld-linux* /plugins/loader";
+    let plugin = json!({"image": xtask(&["image", "load", "client", "--cluster", &hub.cluster.name])?, "command": ["sh", "-c", copy]});
+    let exec = json!({"apiVersion": "client.authentication.k8s.io/v1", "command": "loader",
+        "args": ["--library-path", "/plugins", "/plugins/echo", json!({"status": {"token": token}}).to_string()]});
+    kubectl.apply(&json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "clusterprofiles.multicluster.x-k8s.io"},
+        "spec": {"group": "multicluster.x-k8s.io", "scope": "Namespaced", "names": {"kind": "ClusterProfile", "plural": "clusterprofiles"},
+            "versions": [{"name": "v1alpha1", "served": true, "storage": true,
+                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]},
+    }).to_string())?;
+    hub.helm(&json!({"hub": {"plugins": [plugin], "clusterProfiles": {"namespace": HUB, "providers": [{"name": "echo", "execConfig": exec}]}}}))?;
+    hub.wait_for_site("west", "Connected")?;
+    let process = || fleet.kubectl("get pods -o jsonpath={..containerStatuses[*].containerID}");
+    let before = process()?;
+    for (user, state) in [
+        (json!({"token": token}), "Connected"),
+        (json!({"token": "revoked"}), "Unauthorized"),
+        (json!({"exec": exec}), "Connected"),
+    ] {
+        hub.add_site(
+            "by-secret",
+            &json!({"kubeconfig": west.kubeconfig(user)?.to_string()}),
+        )?;
+        hub.wait_for_site("by-secret", state)?;
+        says(&hub.backlot("fleet --site by-secret")?, "2 of 6");
+    }
+    let cluster = &west.kubeconfig(json!({}))?["clusters"][0]["cluster"];
+    kubectl.apply(&json!({"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ClusterProfile", "metadata": {"name": "by-profile"},
+        "spec": {"clusterManager": {"name": "test"}}, "status": {"accessProviders": [{"name": "echo", "cluster": cluster}]}}).to_string())?;
+    comes_to_say("2 of 8", || hub.backlot("fleet --site by-profile"))?;
+    kubectl.run(&["delete", "secret/by-secret", "clusterprofile/by-profile"])?;
+    comes_to_say("4 of 4", || hub.backlot("fleet"))?;
+    assert_eq!(process()?, before, "the hub has restarted");
+    Ok(())
+}
+
+pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
+    let (kubectl, account) = (
+        fleet.west.kubectl("shop"),
+        format!("--as=system:serviceaccount:{SYSTEM}:backlot-site"),
+    );
+    let patch = |it: serde_json::Value| {
+        kubectl.run(&[
+            "patch",
+            "db/orders",
+            "--type=merge",
+            "--dry-run=server",
+            &account,
+            "-p",
+            &it.to_string(),
+        ])
+    };
+    patch(json!({"spec": {"members": 3}}))?;
+    for harm in [
+        json!({"spec": {"deletionPolicy": "Delete"}}),
+        json!({"spec": {"backup": null}}),
+        json!({"spec": {"exposure": {"type": "NodePort"}}}),
+        json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": "0"}]}}),
+    ] {
+        fails_with(patch(harm), "A hub sets only")?;
+    }
+    for [verb, what] in [["get", "secrets"], ["get", "pods"], ["delete", "db/orders"]] {
+        fails_with(kubectl.run(&[verb, what, &account]), "Forbidden")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! The view, who may see it, the questions that it answers, and quotas.
+
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_dev_cluster::packages;
+use backlot_dev_cluster::process::{capture, run};
+use backlot_e2e::fleet::HUB;
+use backlot_e2e::store;
+use serde_json::json;
+
+use crate::scene::{Fleet, comes_to_say, fails_with, says};
+
+pub fn kubectl_knows_it(fleet: &Fleet) -> Result<()> {
+    let table = fleet.kubectl("get fleetdatabases -A --sort-by=.spec.site")?;
+    println!("{table}");
+    for words in [
+        "orders.east",
+        "ledger.west",
+        "VERIFIED",
+        &fleet.profile.offers.version,
+    ] {
+        says(&table, words);
+    }
+    comes_to_say("found sound", || {
+        fleet.kubectl("explain fdb.status.lastVerifiedRestore")
+    })?;
+    says(
+        &fleet.kubectl("delete fdb -n shop orders.west")?,
+        "read-only",
+    );
+    let wait = [
+        "wait",
+        "fdb/orders.west",
+        "--for=jsonpath={.metadata.labels.tier}=gold",
+    ];
+    let mut watcher = fleet
+        .east
+        .kubectl("shop")
+        .command(&wait)
+        .stdout(Stdio::null())
+        .spawn()?;
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    fleet
+        .west
+        .kubectl("shop")
+        .run(&["label", "db", "orders", "tier=gold"])?;
+    ensure!(watcher.wait()?.success(), "the watch has brought nothing");
+    Ok(())
+}
+
+pub fn rights_go_by_site_and_namespace(fleet: &Fleet) -> Result<()> {
+    let as_her = |command| {
+        fleet.kubectl(&format!(
+            "{command} --as=system:serviceaccount:shop:developer"
+        ))
+    };
+    let grant = |role, rule| {
+        fleet.kubectl(&format!("create role {role} -n shop {rule}"))?;
+        fleet.kubectl(&format!(
+            "create rolebinding {role} -n shop --role={role} --serviceaccount=shop:developer"
+        ))
+    };
+    says(&as_her("get fdb -n shop")?, "Forbidden");
+    grant(
+        "databases",
+        "--verb=get,list,watch --resource=fleetdatabases",
+    )?;
+    says(&as_her("get fdb -n shop")?, "No resources found");
+    grant(
+        "west",
+        "--verb=get --resource=fleetsites --resource-name=west",
+    )?;
+    assert_eq!(
+        as_her("get fdb -n shop -o name")?,
+        "fleetdatabase.fleet.backlot.dev/orders.west\n"
+    );
+    for other in [
+        "get fdb -n shop orders.east",
+        "get fdb -n billing",
+        "get fdb -A",
+    ] {
+        says(&as_her(other)?, "Forbidden");
+    }
+    Ok(())
+}
+
+/// Not even an administrator's certificate lets somebody claim a name at the hub's own port.
+pub fn only_the_api_server_is_believed(fleet: &Fleet) -> Result<()> {
+    packages::ensure(&[("curl", "curl"), ("openssl", "openssl")])?;
+    let (cluster, pods) = (
+        &fleet.east.cluster,
+        fleet.east.kubectl(HUB).list("pods", "")?,
+    );
+    let address = pods[0]["status"]["podIP"].as_str().context("no address")?;
+    let pki = cluster.certificates().display().to_string();
+    let stranger = format!(
+        "req -x509 -newkey rsa:2048 -nodes -subj /CN=stranger -addext basicConstraints=CA:FALSE \
+        -CA {pki}/front-proxy/ca.crt -CAkey {pki}/front-proxy/ca.key -keyout {pki}/stranger.key -out {pki}/stranger.crt"
+    );
+    run("openssl", stranger.split(' '))?;
+    let ask = |identity: Option<&str>| {
+        let mut curl = std::process::Command::new("nsenter");
+        curl.arg(format!("--net=/run/netns/{}", cluster.network()));
+        curl.args(
+            "curl -ksS --noproxy * -H X-Remote-User:me -H X-Remote-Group:system:masters".split(' '),
+        );
+        if let Some(name) = identity {
+            curl.args([
+                "--cert",
+                &format!("{pki}/{name}.crt"),
+                "--key",
+                &format!("{pki}/{name}.key"),
+            ]);
+        }
+        capture(curl.arg(format!(
+            "https://{address}:6443/apis/fleet.backlot.dev/v1alpha1/fleetdatabases"
+        )))
+    };
+    says(&ask(Some("front-proxy/client"))?, "orders.west");
+    [None, Some("admin"), Some("stranger")]
+        .into_iter()
+        .try_for_each(|it| fails_with(ask(it), "curl: (5"))
+}
+
+pub fn questions_are_answered(fleet: &Fleet) -> Result<()> {
+    let ask = |question: &str| fleet.east.backlot(&format!("fleet {question}"));
+    let (class, version) = (&fleet.profile.class, &fleet.profile.offers.version);
+    says(
+        &ask(&format!("--class {class} --below {version}"))?,
+        "0 of 4",
+    );
+    says(
+        &ask(&format!("--class {class} --below {version}.1"))?,
+        "4 of 4",
+    );
+    says(&ask("--one-zone")?, "3 of 4");
+    says(&ask("--behind")?, "0 of 4");
+    says(&ask("--unverified")?, "4 of 4");
+    let orders = &fleet.databases[2];
+    orders.edit(&json!({"backup": {"store": store::make(&orders.kubectl)?, "verify": "daily"}}))?;
+    comes_to_say("3 of 4", || ask("--unverified"))?;
+    says(&ask("usage -n billing")?, &fleet.profile.memory);
+    comes_to_say("west/billing", || ask("usage --month this"))
+}
+
+/// Of five that are made at once, one gets the last place; the next one when that is free again.
+pub fn quotas_hold(fleet: &Fleet) -> Result<()> {
+    let kubectl = fleet.west.kubectl("crowd");
+    kubectl.make_namespace()?;
+    kubectl.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseQuota", "metadata": {"name": "team"}, "spec": {"members": 1}}).to_string())?;
+    let items = ["a", "b", "c", "d", "e"].map(|name| {
+        let mut database = fleet.databases[1].manifest(1);
+        (
+            database["metadata"]["name"],
+            database["spec"]["deletionPolicy"],
+        ) = (json!(name), json!("Delete"));
+        database
+    });
+    kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())?;
+    for refused in ["4 of 5", "3 of 4"] {
+        let waiting = || fleet.east.backlot("fleet -n crowd --not-ready");
+        comes_to_say(refused, waiting)?;
+        says(&waiting()?, "DatabaseQuota team allows 1");
+        let pods = kubectl.list("pods", "")?;
+        ensure!(pods.len() == 1, "{} pods", pods.len());
+        kubectl.run(&[
+            "delete",
+            "db",
+            pods[0]["metadata"]["labels"]["backlot.dev/database"]
+                .as_str()
+                .context("no label")?,
+        ])?;
+    }
+    kubectl.run(&["delete", "db", "--all"]).map(drop)
+}

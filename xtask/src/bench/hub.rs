@@ -1,0 +1,198 @@
+//! `cargo xtask bench hub`: the hub as it is shipped, in a pod, with many Databases at several sites.
+//!
+//! No machine of this size runs so many engines. So the Databases are copies of a real one's spec and status, with no operator
+//! behind them, and the sites are one real API server under several names, each with a connection of its own.
+
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use backlot_dev_cluster::process::capture;
+use backlot_dev_cluster::{Options, down, up};
+use backlot_e2e::browser;
+use backlot_e2e::fleet::{HUB, SYSTEM, Site};
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::profile::Profile;
+use clap::{Args, value_parser};
+use serde_json::{Value, json};
+
+use crate::install::{Types, install, local_cluster};
+
+/// Arguments of `bench hub`.
+#[derive(Args, Clone, Debug)]
+#[group(id = "hub")]
+pub struct Arguments {
+    /// Number of sites.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=50))]
+    sites: u32,
+    /// Databases of each, ten in a namespace.
+    #[arg(long, default_value_t = 370, value_parser = value_parser!(u32).range(1..=5000))]
+    databases: u32,
+}
+
+/// Measures on a local cluster of its own.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let hub = Site {
+        name: "site-1",
+        cluster: local_cluster("bench-hub")?,
+    };
+    down(&hub.cluster)?;
+    up(&hub.cluster, Options::default())?;
+    let outcome = furnish(&hub, arguments.databases).and_then(|()| measure(&hub, arguments));
+    down(&hub.cluster)?;
+    outcome
+}
+
+fn furnish(site: &Site, databases: u32) -> Result<()> {
+    let profile = Profile::all()?
+        .into_iter()
+        .find(Profile::is_quick)
+        .context("no type")?;
+    install(&site.cluster, &Types::of(std::slice::from_ref(&profile)))?;
+    let model = site.create("model", "orders", &profile, profile.members)?;
+    model.wait_ready(profile.members)?;
+    let mut copy = model.get()?;
+    model.delete()?;
+    site.helm(&json!({"replicas": 0}))?;
+    // Without the subresource a status is stored as it comes.
+    model.kubectl.run(&[
+        "patch",
+        "crd/databases.backlot.dev",
+        "--type=json",
+        "-p",
+        r#"[{"op": "remove", "path": "/spec/versions/0/subresources"}]"#,
+    ])?;
+    for team in 0..databases.div_ceil(10) {
+        let kubectl = site.kubectl(&format!("team-{team}"));
+        kubectl.make_namespace()?;
+        let copies = (team * 10..databases).take(10).map(|number| {
+            copy["metadata"] = json!({"name": format!("orders-{number}")});
+            copy.to_string()
+        });
+        kubectl.run_with(&["create", "-f", "-"], &copies.collect::<String>())?;
+    }
+    site.become_hub()
+}
+
+fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()> {
+    let (kubectl, all) = (hub.kubectl(HUB), (sites * databases) as usize);
+    let mut kubeconfig = hub.kubeconfig(json!({"token": hub.token(SYSTEM, "backlot-site")?}))?;
+    kubeconfig["clusters"][0]["cluster"]["server"] = json!("https://kubernetes.default.svc");
+    let list = || {
+        anyhow::Ok(
+            kubectl
+                .run(&["get", "fleetdatabases", "-A", "--no-headers"])?
+                .lines()
+                .count(),
+        )
+    };
+    println!("\n{sites} sites of {databases} databases");
+    let began = Instant::now();
+    for site in 2..=*sites {
+        hub.add_site(
+            &format!("site-{site}"),
+            &json!({"kubeconfig": kubeconfig.to_string()}),
+        )?;
+    }
+    wait_for("all in the view", Duration::from_mins(10), || {
+        Ok((list()? == all).then_some(()))
+    })?;
+    row(
+        began.elapsed().as_millis(),
+        "ms from adding the other sites until all are listed",
+    );
+    let before = Reading::take(hub)?;
+    row(before.requests, "requests to sites until then");
+    sleep(Duration::from_mins(1));
+    let rested = Reading::take(hub)?;
+    row(
+        rested.requests - before.requests,
+        "requests to sites in a minute at rest",
+    );
+    row(rested.writes, "writes to sites");
+    row(
+        rested.cpu_millis - before.cpu_millis,
+        "ms of CPU in that minute",
+    );
+    row(rested.memory_kib >> 10, "MiB of memory");
+    let began = Instant::now();
+    list()?;
+    row(
+        began.elapsed().as_millis(),
+        "ms for kubectl get fleetdatabases -A",
+    );
+    let began = Instant::now();
+    kubectl.run(&["get", "databases", "-A"])?;
+    row(
+        began.elapsed().as_millis(),
+        "ms for kubectl get databases -A at one site",
+    );
+    browser::run("load.js", &json!({"page": hub.page()?, "dba": hub.dba()?}))?;
+    row(Reading::take(hub)?.peak_kib >> 10, "MiB of memory at most");
+    Ok(())
+}
+
+fn row(number: impl std::fmt::Display, what: &str) {
+    println!("{number:>8}  {what}");
+}
+
+/// What the hub has taken since its start.
+struct Reading {
+    requests: u64,
+    writes: u64,
+    cpu_millis: u64,
+    memory_kib: u64,
+    peak_kib: u64,
+}
+
+impl Reading {
+    fn take(hub: &Site) -> Result<Self> {
+        let pod = hub.kubectl(HUB).list("pods", "")?.pop().context("no hub")?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let path = format!(
+            "/api/v1/namespaces/{HUB}/pods/{}:8080/proxy/metrics",
+            text(&pod["metadata"]["name"])
+        );
+        let metrics = hub.kubectl(HUB).run(&["get", "--raw", &path])?;
+        let counted = |part: &str| {
+            let lines = metrics
+                .lines()
+                .filter(|it| it.starts_with("backlot_hub_site_requests") && it.contains(part));
+            lines
+                .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok())
+                .sum()
+        };
+        let read = |pid: &str, file: &str| {
+            std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+        };
+        let hubs = capture(Command::new("pgrep").args(["-x", "backlot-hub"]))?;
+        let pid = hubs
+            .lines()
+            .find(|it| read(it, "cgroup").contains(&text(&pod["metadata"]["uid"])))
+            .context("no process")?;
+        let (status, stat) = (read(pid, "status"), read(pid, "stat"));
+        let kib = |name| {
+            status
+                .split_once(name)?
+                .1
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        };
+        let ticks = stat
+            .split(' ')
+            .skip(13)
+            .take(2)
+            .map(str::parse::<u64>)
+            .sum::<Result<u64, _>>()?;
+        Ok(Self {
+            requests: counted(""),
+            writes: counted("") - counted("GET"),
+            cpu_millis: ticks * 10,
+            memory_kib: kib("VmRSS:").context("no memory")?,
+            peak_kib: kib("VmHWM:").context("no memory")?,
+        })
+    }
+}
