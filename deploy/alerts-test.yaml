@@ -86,3 +86,10 @@ tests:
     promql_expr_test:
       - {eval_time: 20m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: []}
       - {eval_time: 30m, expr: 'count(ALERTS{alertstate="firing", alertname="BacklotOperatorAway"})', exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'backlot_hub_site_connected{job="backlot-hub", site="west"}', values: 0x20}
+      - {series: 'backlot_hub_rollout_halted{job="backlot-hub", rollout="patch"}', values: 0x10 1x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: &hub 'count(ALERTS{alertstate="firing", alertname=~"BacklotSiteAway|BacklotRolloutHalted"})', exp_samples: []}
+      - {eval_time: 15m, expr: *hub, exp_samples: [{value: 2}]}

@@ -96,3 +96,18 @@ groups:
         annotations:
           summary: "The log of {{ $labels.database }} does not reach its store, and fills volumes."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+  - name: backlot-hub
+    rules:
+      - alert: BacklotSiteAway
+        expr: max by (site) (backlot_hub_site_connected{job="backlot-hub"}) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The hub does not reach the site {{ $labels.site }}."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+      - alert: BacklotRolloutHalted
+        expr: max by (rollout) (backlot_hub_rollout_halted{job="backlot-hub"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The Rollout {{ $labels.rollout }} needs a person."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts

@@ -106,9 +106,7 @@ const FORBIDDEN: &[&str] = &[
 ];
 
 /// Names that say nothing about what is inside.
-const EMPTY_NAMES: &[&str] = &[
-    "util", "utils", "common", "helper", "helpers", "manager", "misc",
-];
+const EMPTY_NAMES: &str = "util utils common helper helpers manager misc";
 
 fn root() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
@@ -313,7 +311,7 @@ fn only_text_of_a_readable_size_is_tracked() {
         let bytes = fs::metadata(&path).unwrap().len();
         if bytes > MAX_FILE_BYTES {
             findings.push(format!("{name}: {bytes} bytes"));
-        } else if fs::read_to_string(&path).is_err() {
+        } else if fs::read_to_string(&path).is_err() && !name.starts_with("docs/screenshots/") {
             findings.push(format!("{name}: no text"));
         }
     }
@@ -329,8 +327,8 @@ fn names_of_files_say_what_is_inside() {
         .into_iter()
         .filter(|name| {
             Path::new(name).components().any(|part| {
-                let part = part.as_os_str().to_string_lossy();
-                EMPTY_NAMES.contains(&part.split('.').next().unwrap_or_default())
+                let stem = Path::new(&part).file_prefix().unwrap_or_default();
+                EMPTY_NAMES.split(' ').any(|empty| stem == empty)
             })
         })
         .collect();

@@ -13,6 +13,7 @@ mod hostile;
 mod issuers;
 mod nodes;
 mod other_hands;
+mod quotas;
 mod repairs;
 mod takeover;
 mod world;

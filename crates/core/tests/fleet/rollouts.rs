@@ -1,0 +1,168 @@
+//! Rollouts, case by case. Database 0 is the canary unless a test says otherwise.
+
+use backlot_api::rollout::Phase;
+use backlot_core::fleet::rollout::Order;
+use serde_json::json;
+
+use crate::world::{World, at, conditions};
+
+#[track_caller]
+fn comes_to(world: &mut World, words: &str, changed: usize) {
+    let summary = world.run(40);
+    assert!(summary.contains(words), "{summary}");
+    assert_eq!(world.changed(), changed);
+    let status = world.status();
+    world.run(2);
+    assert_eq!(world.status(), status, "one that waits writes nothing");
+}
+
+#[test]
+fn it_looks_like_this() {
+    let mut world = World::new(4, &json!({"maxConcurrent": {"perSite": 1}}));
+    let mut told: Vec<_> = (0..12).map(|_| world.run(1)).collect();
+    told.dedup();
+    assert_eq!(
+        told,
+        [
+            "Updating: wave 1: east/team-0/db-0",
+            "Soaking: those that were changed must stay well until 2026-01-05T00:02:00Z",
+            "Updating: wave 2: east/team-2/db-2 and 1 more",
+            "Soaking: those that were changed must stay well until 2026-01-05T00:03:30Z",
+            "Updating: wave 3: west/team-0/db-3",
+            "Soaking: those that were changed must stay well until 2026-01-05T00:05:00Z",
+            "RolledOut: 4 done, 0 unchanged, 0 skipped",
+        ]
+    );
+}
+
+#[test]
+fn a_canary_that_suffers_at_work_or_afterwards_halts_all_until_a_person_acts() {
+    for steps in [1, 2] {
+        let mut world = World::new(6, &json!({"timeout": "5m"}));
+        world.run(steps);
+        world.patch(&at(0), &conditions(&["Available", "Degraded"]));
+        comes_to(&mut world, "Halted: east/team-0/db-0", 1);
+        world.patch(&at(0), &conditions(&["Available", "Ready"]));
+        comes_to(&mut world, "Halted", 1);
+        world.order(&Order::Retry);
+        comes_to(&mut world, "RolledOut: 6 done", 6);
+        world.order(&Order::Rollback);
+        comes_to(&mut world, "RolledBack: 6 done", 0);
+    }
+}
+
+#[test]
+fn a_canary_that_flaps_never_ends_its_soak() {
+    let mut world = World::new(3, &json!({}));
+    for kinds in [["Available", "Ready"], ["Available", "Degraded"]]
+        .iter()
+        .cycle()
+        .take(20)
+    {
+        world.patch(&at(0), &conditions(kinds));
+        world.run(2);
+    }
+    assert_eq!(world.changed(), 1);
+}
+
+#[test]
+fn a_site_that_is_away_holds_up_others_only_if_it_has_the_canary() {
+    for (site, changed) in [("east", 1), ("west", 3)] {
+        let mut world = World::new(6, &json!({}));
+        world.run(2);
+        world.connect(site, false);
+        comes_to(&mut world, "its site is away", changed);
+        world.connect(site, true);
+        comes_to(&mut world, "RolledOut", 6);
+    }
+}
+
+#[test]
+fn a_site_that_never_answered_is_not_taken_for_empty() {
+    let mut world = World::new(6, &json!({}));
+    world.connect("west", false);
+    comes_to(&mut world, "site west is away", 3);
+    world.order(&Order::Skip {
+        place: "west".into(),
+    });
+    comes_to(&mut world, "RolledOut", 3);
+}
+
+#[test]
+fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up() {
+    let mut world = World::new(6, &json!({}));
+    world.patch(&at(0), &conditions(&["Available", "Degraded"]));
+    world.patch(
+        &at(1),
+        &json!({"spec": {"changes": {"window": {"schedule": "0 2 * * SUN", "duration": "1h"}}}}),
+    );
+    world.refusing.push(at(2));
+    comes_to(&mut world, "3 are left", 3);
+    assert_eq!(
+        [0, 1, 2].map(|it| world.phase(it)),
+        [Phase::Pending, Phase::Pending, Phase::Refused]
+    );
+}
+
+#[test]
+fn pauses_and_windows_hold() {
+    let mut world = World::new(
+        6,
+        &json!({"paused": true, "window": {"schedule": "0 2 * * *", "duration": "2h"},
+        "canaries": {"count": 2, "matchLabels": {"tier": "test"}, "pauseAfter": true}}),
+    );
+    comes_to(&mut world, "Paused", 0);
+    world.order(&Order::Resume);
+    comes_to(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
+    world.run(160);
+    comes_to(&mut world, "spec.canaries.matchLabels", 0);
+    world.patch(&at(5), &json!({"metadata": {"labels": {"tier": "test"}}}));
+    comes_to(&mut world, "CanariesDone", 1);
+    assert_eq!(world.phase(5), Phase::Done);
+    world.order(&Order::Resume);
+    comes_to(&mut world, "RolledOut", 6);
+}
+
+#[test]
+fn it_does_not_fight_a_tool_that_sets_the_spec_back() {
+    let mut world = World::new(3, &json!({}));
+    world.run(1);
+    world.patch(&at(0), &json!({"spec": {"version": "old"}}));
+    comes_to(&mut world, "taken the edit back", 0);
+}
+
+#[test]
+fn a_rollback_leaves_what_others_have_set_and_another_database_of_the_same_name() {
+    let mut world = World::new(3, &json!({}));
+    comes_to(&mut world, "RolledOut", 3);
+    world.patch(&at(0), &json!({"spec": {"config": {"cache": "7"}}}));
+    world.patch(&at(1), &json!({"metadata": {"uid": "another"}}));
+    world.order(&Order::Rollback);
+    comes_to(&mut world, "other values since", 2);
+}
+
+#[test]
+fn a_wrong_spec_names_its_field_and_edits_nothing() {
+    for (spec, words) in [
+        (json!({"soak": "soon"}), "spec.soak"),
+        (json!({"timeout": "-1h"}), "spec.timeout"),
+        (
+            json!({"window": {"schedule": "daily", "duration": "1h"}}),
+            "spec.window.schedule",
+        ),
+        (
+            json!({"selector": {"class": "acne"}}),
+            "spec.selector matches no",
+        ),
+        (
+            json!({"selector": {"below": "1.9"}}),
+            "spec.selector matches no",
+        ),
+        (
+            json!({"selector": {"sites": ["north"]}}),
+            "north is not among",
+        ),
+    ] {
+        comes_to(&mut World::new(2, &spec), words, 0);
+    }
+}

@@ -1,0 +1,183 @@
+//! Sites with Databases, operators that do at once what specs say, and a hub with one Rollout.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use backlot_api::fleet::Address;
+use backlot_api::rollout::{Phase, RolloutStatus, Target};
+use backlot_api::{Database, Rollout};
+use backlot_core::fleet::rollout::{DryRun, Edit, Fleet, Order, Values, is_over, step};
+use backlot_core::fleet::summary;
+use jiff::SignedDuration;
+use serde_json::{Value, from_value, json};
+
+pub struct World {
+    pub databases: BTreeMap<Address, Database>,
+    pub fleet: Fleet,
+    pub rollout: Rollout,
+    /// Whose dry runs are refused.
+    pub refusing: Vec<Address>,
+}
+
+pub fn merge<T: serde::Serialize + serde::de::DeserializeOwned>(object: &mut T, patch: &Value) {
+    let mut value = json!(object);
+    json_patch::merge(&mut value, patch);
+    *object = from_value(value).unwrap();
+}
+
+/// A status in which just these conditions are true.
+pub fn conditions(kinds: &[&str]) -> Value {
+    let one = |kind| json!({"type": kind, "status": "True", "reason": "So", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    json!({"status": {"conditions": kinds.iter().map(one).collect::<Value>(), "summary": kinds.join(" and ")}})
+}
+
+pub fn database(number: usize) -> Database {
+    let member = json!({"name": "m", "ordinal": 0, "state": "joined", "zone": format!("zone-{}", number / 2 % 2)});
+    let mut database = from_value(json!({
+        "metadata": {"name": at(number).name, "namespace": at(number).namespace, "uid": format!("{number:04}"), "generation": 1},
+        "spec": {"class": "acme", "config": if number.is_multiple_of(2) { json!({"cache": 1}) } else { json!({}) }},
+        "status": {"observedGeneration": 1, "version": "1.9", "classVersion": "old", "groups": [{"founded": true, "members": [member]}]},
+    })).unwrap();
+    merge(&mut database, &conditions(&["Ready", "Available"]));
+    database
+}
+
+pub fn at(number: usize) -> Address {
+    Address {
+        site: ["east", "west"][number % 2].into(),
+        namespace: format!("team-{}", number % 3),
+        name: format!("db-{number}"),
+    }
+}
+
+impl World {
+    pub fn new(count: usize, spec: &Value) -> Self {
+        let usual = json!({"selector": {"class": "acme"}, "change": {"version": "new", "config": {"cache": "2"}}, "soak": "1m"});
+        let mut rollout = Rollout::new("patch", from_value(usual).unwrap());
+        merge(&mut rollout.spec, spec);
+        let now = "2026-01-05T00:00:00Z".parse().unwrap();
+        let sites = ["east", "west"].map(|it| (it.to_owned(), Some(now))).into();
+        let databases = (0..count).map(|it| (at(it), database(it))).collect();
+        Self {
+            databases,
+            fleet: Fleet {
+                now,
+                sites,
+                ..Fleet::default()
+            },
+            rollout,
+            refusing: vec![],
+        }
+    }
+
+    pub fn connect(&mut self, site: &str, is_connected: bool) {
+        self.fleet
+            .sites
+            .insert(site.to_owned(), is_connected.then_some(self.fleet.now));
+    }
+
+    /// The hub's watches catch up.
+    pub fn look(&mut self) {
+        let Fleet {
+            sites, databases, ..
+        } = &mut self.fleet;
+        databases.retain(|at, _| sites[&at.site].is_none());
+        let here = self
+            .databases
+            .iter()
+            .filter(|(at, _)| sites[&at.site].is_some());
+        databases.extend(here.map(|(at, it)| (at.clone(), Arc::new(summary::of(&at.site, it)))));
+    }
+
+    /// Half a minute later the hub decides and records; answers the edits that it is about to make.
+    pub fn decide(&mut self) -> Vec<Edit> {
+        self.fleet.now += SignedDuration::from_secs(30);
+        self.fleet.dry_runs.clear();
+        while !is_over(&self.rollout) {
+            let step = step(&self.rollout, &self.fleet);
+            if step.dry_runs.is_empty() {
+                self.rollout.status = from_value(json!(step.status)).unwrap();
+                return step.edits;
+            }
+            for target in step.dry_runs {
+                self.fleet
+                    .dry_runs
+                    .insert(target.address.clone(), self.dry_run(target));
+            }
+        }
+        vec![]
+    }
+
+    fn dry_run(&self, mut target: Target) -> DryRun {
+        if self.refusing.contains(&target.address) {
+            return DryRun::Refused("no way".into());
+        }
+        let (database, spec) = (&self.databases[&target.address], &self.rollout.spec);
+        target.version.clone_from(&spec.change.version);
+        let before = Values::goal(spec, &target).replace_in(database);
+        DryRun::Accepted {
+            generation: database.metadata.generation.unwrap(),
+            before,
+            version: target.version,
+        }
+    }
+
+    pub fn deliver(&mut self, edit: &Edit) {
+        if let Some(patch) = edit.patch(&self.databases[&edit.target.address]) {
+            self.patch(&edit.target.address, &patch);
+        }
+    }
+
+    pub fn patch(&mut self, at: &Address, patch: &Value) {
+        let database = self.databases.get_mut(at).unwrap();
+        let before = database.spec.clone();
+        merge(database, patch);
+        *database.metadata.generation.as_mut().unwrap() += i64::from(before != database.spec);
+    }
+
+    pub fn operate(&mut self, at: &Address) {
+        self.patch(
+            at,
+            &json!({"status": {"observedGeneration": self.databases[at].metadata.generation}}),
+        );
+    }
+
+    /// So many half minutes in which nothing is lost; answers the summary.
+    pub fn run(&mut self, steps: usize) -> String {
+        for _ in 0..steps {
+            self.look();
+            self.decide().iter().for_each(|it| self.deliver(it));
+            self.databases
+                .clone()
+                .keys()
+                .for_each(|it| self.operate(it));
+        }
+        self.status().summary
+    }
+
+    pub fn order(&mut self, order: &Order) {
+        let patch = order.patch(&self.rollout);
+        merge(&mut self.rollout, &patch);
+    }
+
+    pub fn status(&self) -> RolloutStatus {
+        self.rollout.status.clone().unwrap_or_default()
+    }
+
+    pub fn phase(&self, number: usize) -> Phase {
+        self.status()
+            .targets
+            .iter()
+            .find(|it| it.address == at(number))
+            .unwrap()
+            .phase
+    }
+
+    /// How many specs have the new version.
+    pub fn changed(&self) -> usize {
+        self.databases
+            .values()
+            .filter(|it| it.spec.version.as_deref() == Some("new"))
+            .count()
+    }
+}

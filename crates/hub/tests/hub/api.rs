@@ -1,0 +1,192 @@
+//! The aggregated API.
+
+use backlot_api::Database;
+use http::{Request, Response};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::world::{World, call, pass};
+
+async fn get(world: &World, user: &str, path: &str) -> Response<String> {
+    let request = Request::get(format!("/apis/fleet.backlot.dev/v1alpha1/{path}"))
+        .header("x-remote-user", user);
+    call(backlot_hub::api::app(&world.hub), request, "").await
+}
+
+async fn list(world: &World, user: &str, query: &str) -> Vec<String> {
+    let list: Value = get(world, user, &format!("fleetdatabases?{query}"))
+        .await
+        .body()
+        .parse()
+        .unwrap();
+    let told = |it: &Value| {
+        format!("{} {}", it["metadata"]["name"], it["status"]["health"]).replace('"', "")
+    };
+    list["items"].as_array().unwrap().iter().map(told).collect()
+}
+
+async fn watch(world: &World, user: &str, query: &str) -> Vec<String> {
+    let lines = get(
+        world,
+        user,
+        &format!("fleetdatabases?watch=1&timeoutSeconds=5&{query}"),
+    )
+    .await;
+    lines
+        .body()
+        .lines()
+        .map(|it| {
+            it.parse::<Value>().unwrap()["type"]
+                .as_str()
+                .unwrap()
+                .to_owned()
+        })
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_sees_own_sites_and_namespaces_and_no_answer_is_no_empty_list() {
+    let world = World::new().await;
+    assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);
+    assert!(
+        list(&world, "outsider", "").await.is_empty()
+            && watch(&world, "outsider", "").await.is_empty()
+    );
+    for name in ["orders.east", "none.east"] {
+        assert_eq!(
+            get(
+                &world,
+                "outsider",
+                &format!("namespaces/shop/fleetdatabases/{name}")
+            )
+            .await
+            .status(),
+            403
+        );
+    }
+    assert_eq!(
+        get(&world, "unanswered", "fleetdatabases").await.status(),
+        502
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn selectors_select_or_are_refused() {
+    let world = World::new().await;
+    for query in [
+        "labelSelector=team+in+(shop,x),!y",
+        "labelSelector=team!=billing,team",
+        "fieldSelector=spec.database==orders,spec.site!=west",
+    ] {
+        assert_eq!(
+            list(&world, "dba", query).await,
+            ["orders.east Ready"],
+            "{query}"
+        );
+    }
+    for query in [
+        "labelSelector=team+in+(",
+        "labelSelector=a+b",
+        "fieldSelector=spec.colour=red",
+    ] {
+        assert_eq!(
+            get(&world, "dba", &format!("fleetdatabases?{query}"))
+                .await
+                .status(),
+            400,
+            "{query}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_goes_on_from_a_list_or_says_that_it_cannot() {
+    let world = World::new().await;
+    let listed: Value = get(&world, "dba", "fleetdatabases")
+        .await
+        .body()
+        .parse()
+        .unwrap();
+    let from = format!(
+        "resourceVersion={}",
+        listed["metadata"]["resourceVersion"].as_str().unwrap()
+    );
+    world
+        .server
+        .edit("shop", "orders", |it: &mut Database| {
+            it.labels_mut().clear();
+        })
+        .unwrap();
+    world
+        .server
+        .delete::<Database>("billing", "ledger", None)
+        .unwrap();
+    assert_eq!(watch(&world, "dba", &from).await, ["MODIFIED", "DELETED"]);
+    assert_eq!(
+        watch(&world, "shopper", &format!("{from}&labelSelector=team")).await,
+        ["DELETED"]
+    );
+    assert_eq!(
+        watch(&world, "dba", "sendInitialEvents=true").await,
+        ["ADDED", "BOOKMARK"]
+    );
+    for foreign in [1, u64::MAX] {
+        assert_eq!(
+            watch(&world, "dba", &format!("resourceVersion={foreign}")).await,
+            ["ERROR"]
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_site_is_away_and_not_empty() {
+    let world = World::new().await;
+    world.cut_off().await;
+    world
+        .server
+        .delete::<Database>("billing", "ledger", None)
+        .unwrap();
+    assert_eq!(
+        list(&world, "dba", "").await,
+        ["ledger.east Away", "orders.east Away"]
+    );
+    assert!(
+        get(&world, "dba", "fleetdatabases")
+            .await
+            .headers()
+            .contains_key("warning")
+    );
+    assert!(
+        !get(&world, "outsider", "fleetdatabases")
+            .await
+            .headers()
+            .contains_key("warning")
+    );
+    assert_eq!(
+        get(&world, "dba", "namespaces/shop/fleetdatabases/new.east")
+            .await
+            .status(),
+        503
+    );
+    world.connection.heal();
+    pass(30).await;
+    assert_eq!(list(&world, "dba", "").await, ["orders.east Ready"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_watch_and_an_unreadable_database_disturb_nobody() {
+    let world = World::new().await;
+    pass(20).await;
+    let before = world.hub.view.databases.all();
+    world.server.expire_watches();
+    pass(20).await;
+    assert_eq!(world.hub.view.databases.all(), before);
+    world.server.plant::<Database>(
+        json!({"metadata": {"namespace": "shop", "name": "odd"}, "spec": {"class": 7}}),
+    );
+    pass(1).await;
+    assert_eq!(
+        list(&world, "shopper", "").await,
+        ["odd.east Unknown", "orders.east Ready"]
+    );
+}

@@ -1,0 +1,174 @@
+//! Rollouts and meters, with a fault at every write.
+
+use std::sync::Arc;
+
+use backlot_api::{Database, Rollout};
+use backlot_hub::settings::Settings;
+use backlot_hub::{meters, rollouts};
+use backlot_testkit::fault::{Fault, When};
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde_json::{Value, json};
+
+use crate::world::{World, from, operate, pass};
+
+fn roll_out(world: &World, change: &Value) {
+    let spec = json!({"selector": {"class": "fake"}, "change": change, "soak": "0s"});
+    world
+        .server
+        .create::<Rollout>(&from(json!({"metadata": {"name": "it"}, "spec": spec})))
+        .unwrap();
+    rollouts::start(&world.hub);
+}
+
+/// Lets the sites work, and a new hub follow one that has died; answers the Rollout's summary.
+async fn run(world: &mut World) -> String {
+    for _ in 0..8 {
+        pass(8).await;
+        operate(&world.server);
+        if world.connection.crashed() {
+            *world = World::on(&world.server, Settings::default()).await;
+            rollouts::start(&world.hub);
+        }
+    }
+    world
+        .server
+        .get::<Rollout>("", "it")
+        .unwrap()
+        .status
+        .unwrap()
+        .summary
+}
+
+fn generations(world: &World) -> Vec<i64> {
+    world
+        .server
+        .list::<Database>("")
+        .iter()
+        .filter_map(|it| it.metadata.generation)
+        .collect()
+}
+
+#[test]
+fn whichever_write_fails_each_spec_is_edited_once_each_way() {
+    for fault in [Fault::StopAfter, Fault::LoseReply, Fault::Conflict] {
+        let mut has_struck = (1..).map(|write| {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .start_paused(true)
+                .build();
+            runtime.unwrap().block_on(there_and_back(write, fault))
+        });
+        assert!(has_struck.position(|it| !it) >= Some(9));
+    }
+}
+
+async fn there_and_back(write: u64, fault: Fault) -> bool {
+    let mut world = World::new().await;
+    let first = world.connection.clone();
+    first.inject(When::Write(write), fault);
+    roll_out(&world, &json!({"config": {"greeting": "hi"}}));
+    assert_eq!(
+        run(&mut world).await,
+        "RolledOut: 2 done, 0 unchanged, 0 skipped",
+        "{write} {fault:?}"
+    );
+    assert_eq!(
+        (generations(&world), world.orders().spec.config.len()),
+        (vec![2, 2], 1)
+    );
+    world
+        .server
+        .edit("", "it", |it: &mut Rollout| it.spec.rollback = true)
+        .unwrap();
+    assert_eq!(
+        run(&mut world).await,
+        "RolledBack: 2 done, 0 unchanged, 0 skipped",
+        "{write} {fault:?}"
+    );
+    assert_eq!(
+        (generations(&world), world.orders().spec.config.len()),
+        (vec![3, 3], 0)
+    );
+    first.recorded().iter().any(|it| it.fault.is_some())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hub_that_cannot_record_edits_nothing() {
+    let world = World::new().await;
+    world.connection.inject(
+        When::Matching {
+            method: None,
+            path: "/status".into(),
+            times: u64::MAX,
+        },
+        Fault::Unavailable,
+    );
+    roll_out(&world, &json!({"config": {"greeting": "hi"}}));
+    pass(60).await;
+    assert!(!world.connection.writes().is_empty());
+    assert_eq!(generations(&world), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_site_would_refuse_is_not_written_nor_asked_again() {
+    for (change, words) in [
+        (
+            json!({"config": {"greting": "hi"}}),
+            "Did you mean greeting?",
+        ),
+        (json!({"version": "7"}), "spec.version"),
+        (json!({"image": "sha256:ff"}), "no version with this image"),
+    ] {
+        let mut world = World::new().await;
+        roll_out(&world, &change);
+        let summary = run(&mut world).await;
+        assert!(
+            summary.starts_with("Refused: 2 are left") && summary.contains(words),
+            "{summary}"
+        );
+        world.connection.clear_record();
+        pass(60).await;
+        assert!(
+            world
+                .connection
+                .recorded()
+                .iter()
+                .all(|it| it.method == "GET")
+        );
+        assert_eq!(generations(&world), [1, 1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn meters_are_written_when_a_footprint_changes_and_not_at_rest_or_by_silence() {
+    for fault in [Fault::LoseReply, Fault::Unavailable] {
+        let world = World::new().await;
+        let stored = || {
+            world
+                .server
+                .get::<ConfigMap>("default", "usage-east")
+                .unwrap()
+                .data
+                .unwrap()
+        };
+        world.connection.inject(When::Write(1), fault);
+        tokio::spawn(meters::keep(Arc::clone(&world.hub)));
+        pass(70).await;
+        assert_eq!(world.hub.view.usages.all().len(), 2);
+        world.connection.clear_record();
+        pass(120).await;
+        world.cut_off().await;
+        world
+            .server
+            .delete::<Database>("shop", "orders", None)
+            .unwrap();
+        pass(120).await;
+        assert!(world.connection.writes().is_empty());
+        world.connection.heal();
+        pass(120).await;
+        assert!(
+            stored()["shop"].contains(r#""members":0"#)
+                && stored()["billing"].contains(r#""members":3"#)
+        );
+    }
+}
