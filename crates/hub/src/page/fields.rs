@@ -11,6 +11,7 @@ use crate::failure::Failure;
 
 /// What a person has typed, by field.
 #[derive(Clone, Default, Deserialize)]
+#[serde(transparent)]
 pub(super) struct Typed(pub BTreeMap<String, String>);
 
 impl Typed {
