@@ -176,8 +176,8 @@ impl Site {
         ])?;
         let present = kubectl.get("databaseclass", class)?.context("no class")?;
         self.helm(&json!({"classes": {class: [present["spec"]["versions"][0], {"version": PATCHED, "image": image}]}}))?;
-        let inspected = "--for=jsonpath={.status.versions[1].pinnedImage}";
-        kubectl.run(&["wait", "databaseclass", class, inspected, "--timeout=3m"])?;
+        let inspected = format!("--for=jsonpath={{.status.versions[?(@.version=='{PATCHED}')].pinnedImage}}");
+        kubectl.run(&["wait", "databaseclass", class, &inspected, "--timeout=3m"])?;
         Ok(image)
     }
 
