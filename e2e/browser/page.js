@@ -80,7 +80,7 @@ async function rollsOut(page) {
   await press(page, 'button', 'Resume');
   await reloadsUntil(page, /1\/2 done. CanariesDone/);
   await inspect(page, 'rollout');
-  await press(page, 'button', 'Go on after the canaries');
+  await press(page, 'button', 'Promote');
   await reloadsUntil(page, /2\/2 done. RolledOut/);
 }
 

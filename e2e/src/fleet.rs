@@ -176,7 +176,8 @@ impl Site {
         ])?;
         let present = kubectl.get("databaseclass", class)?.context("no class")?;
         self.helm(&json!({"classes": {class: [present["spec"]["versions"][0], {"version": PATCHED, "image": image}]}}))?;
-        let inspected = format!("--for=jsonpath={{.status.versions[?(@.version=='{PATCHED}')].pinnedImage}}");
+        let inspected =
+            format!("--for=jsonpath={{.status.versions[?(@.version=='{PATCHED}')].pinnedImage}}");
         kubectl.run(&["wait", "databaseclass", class, &inspected, "--timeout=3m"])?;
         Ok(image)
     }

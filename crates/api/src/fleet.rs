@@ -37,7 +37,7 @@ pub struct FleetDatabaseSpec {
     pub class: String,
     /// The version of the class that it is to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
+    pub class_version: Option<String>,
     /// Its settings; a value of more than 64 bytes is shown by its hash.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,

@@ -68,7 +68,7 @@ pub struct RolloutSpec {
     #[serde(default)]
     #[x_kube(validation = Rule::new("self || !oldSelf").message("spec.rollback cannot be unset; create another Rollout"))]
     pub rollback: bool,
-    /// Another number has Databases tried again that have failed or were refused.
+    /// Change this number to retry failed or refused Databases.
     #[serde(default)]
     pub retry: u64,
     /// What is left as it is, and holds nothing up: SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME.
@@ -80,8 +80,11 @@ pub struct RolloutSpec {
     pub skip: Vec<String>,
 }
 
+/// `spec.soak` where it is absent.
+pub const DEFAULT_SOAK: &str = "5m";
+
 fn five_minutes() -> String {
-    "5m".to_owned()
+    DEFAULT_SOAK.to_owned()
 }
 
 fn an_hour() -> String {
@@ -227,7 +230,16 @@ pub struct Target {
     pub phase: Phase,
     /// What holds it up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+    /// How often it has fallen ill since it was done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relapses: Option<u8>,
+    /// Why it is held up or has ended, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The last wave that it missed because its site did not answer a dry run. Others are asked first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed_wave: Option<u32>,
     /// Its wave.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<u32>,
@@ -267,7 +279,7 @@ pub struct Before {
 pub enum Phase {
     /// It fares worse than before, and the Rollout halts.
     Failed,
-    /// Its operator would refuse the edit, so it was not made.
+    /// Its operator would refuse the edit, or keeps the old setting.
     Refused,
     /// Its turn has come.
     Updating,
@@ -280,11 +292,42 @@ pub enum Phase {
     Unchanged,
 }
 
+/// What holds a Database up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Hold {
+    /// Its owner, its window, or something else that is not the change's doing.
+    Waiting,
+    /// Its site does not answer.
+    SiteAway,
+    /// It is done, and was last seen worse than before.
+    Unwell,
+}
+
+impl Target {
+    /// It is in this phase, held by nothing, and its clock stands.
+    pub fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        (self.hold, self.message, self.since) = (None, None, None);
+    }
+
+    /// The same for a phase in which it does not go on, and why.
+    pub fn end(&mut self, phase: Phase, why: &str) {
+        self.enter(phase);
+        self.message = Some(why.to_owned());
+    }
+
+    /// It stays in its phase, and its clock stands.
+    pub fn hold_for(&mut self, hold: Hold, why: &str) {
+        self.end(self.phase, why);
+        self.hold = Some(hold);
+    }
+}
+
 impl RolloutSpec {
     /// Whether `skip` names this site or address, or what it lies in.
     pub fn skips(&self, place: &impl ToString) -> bool {
+        let place = place.to_string();
         let is_within = |skipped: &String| {
-            let place = place.to_string();
             place
                 .strip_prefix(skipped)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, ensure};
 use backlot_api::database::DatabaseStatus;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
-use backlot_core::status::NEEDS_A_PERSON;
+use backlot_core::status::{NEEDS_A_PERSON, REFUSED};
 use backlot_core::stopping::is_stopped;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
@@ -76,7 +76,7 @@ pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<
         return outcome.inspect(|()| println!("{name} is stopped"));
     }
     outcome.map_err(|error| {
-        if error.to_string().starts_with("Refused") {
+        if error.to_string().starts_with(REFUSED) {
             error.context(format!("{name} starts, by the spec that was accepted last"))
         } else {
             error
@@ -138,7 +138,7 @@ fn is_done(database: &Database) -> Result<bool> {
     }
     let status = database.status.clone().unwrap_or_default();
     let summary = status.summary.unwrap_or_default();
-    ensure!(!summary.starts_with("Refused"), summary);
+    ensure!(!summary.starts_with(REFUSED), summary);
     if origin::told(database).is_some_and(|it| it.status != "True") {
         let damaged = origin::told(database).filter(|it| it.reason == "VerificationFailed");
         return damaged.map_or(Ok(false), |it| {

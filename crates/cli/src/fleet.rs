@@ -83,8 +83,10 @@ enum Verb {
     Wait,
     /// Edit no further spec.
     Pause,
-    /// Go on after a pause, or after the canaries.
+    /// Go on after a pause.
     Resume,
+    /// Let the others follow the canaries.
+    Promote,
     /// Try those again that have failed or were refused.
     Retry,
     /// Give the Databases back what they had.
@@ -104,7 +106,9 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         namespace,
         output,
     } = arguments;
-    let (namespace, filters, now) = (namespace.as_deref(), query.filters(), Timestamp::now());
+    let namespace = namespace.as_deref();
+    let filters = query.filters();
+    let now = Timestamp::now();
     ensure!(
         command.is_none() || filters.is_empty(),
         "only the list of Databases takes filters"
@@ -112,6 +116,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
     match command {
         None => {
             let mut all = list::<FleetDatabase>(&client, namespace).await?;
+            warn_of_unknown_names(&filters, &all, now);
             let count = all.len();
             all.retain(|it| filters.iter().all(|filter| filter.matches(it, now)));
             all.sort_by_cached_key(FleetDatabase::address);
@@ -148,6 +153,10 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
             output.print(&all, |_| named_table(&month, columns::USAGE, rows))
         }
         Some(Command::Rollout { name, verb }) => {
+            ensure!(
+                namespace.is_none(),
+                "a Rollout belongs to no namespace; leave -n out"
+            );
             rollout(&Api::all(client), &name, verb, output).await
         }
     }
@@ -165,6 +174,17 @@ impl Query {
             self.not_ready.then_some(Filter::NotReady),
         ];
         all.into_iter().flatten().collect()
+    }
+}
+
+/// Or a typing mistake would read as "all is well".
+fn warn_of_unknown_names(filters: &[Filter], all: &[FleetDatabase], now: Timestamp) {
+    for filter in filters {
+        if let Filter::Site(name) | Filter::Class(name) = filter
+            && !all.iter().any(|it| filter.matches(it, now))
+        {
+            eprintln!("warning: no database that you see has the site or class {name}");
+        }
     }
 }
 
@@ -224,6 +244,7 @@ async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Out
         Some(Verb::Wait) => return wait(api, name).await,
         Some(Verb::Pause) => Order::Pause,
         Some(Verb::Resume) => Order::Resume,
+        Some(Verb::Promote) => Order::Promote,
         Some(Verb::Retry) => Order::Retry,
         Some(Verb::Rollback) => Order::Rollback,
         Some(Verb::Skip { place }) => Order::Skip { place },
@@ -232,6 +253,9 @@ async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Out
         order == Order::Rollback || !is_over(&rollout),
         "{name} is complete; create another Rollout"
     );
+    if let Some(why) = order.objection(&rollout) {
+        bail!(why);
+    }
     api.patch(
         name,
         &PatchParams::default(),

@@ -98,6 +98,16 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     reasons.contains(&activity.reason)
 }
 
+// Words that hubs read, also of sites with other versions of Backlot: they must stay.
+/// What `status.summary` begins with while the spec is refused.
+pub const REFUSED: &str = "Refused";
+pub(crate) const MEMBERS_RETURN: &str = "MembersReturn";
+pub(crate) const WINDOW_CLOSED: &str = "WindowClosed";
+/// Its message begins with the setting's key.
+pub(crate) const SETTING_KEPT: &str = "SettingKept";
+/// Reason of a spec that asks for more than a DatabaseQuota leaves.
+pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
+
 /// Reasons of `Degraded` with which an edit does not go on by itself, once they have stood for a while.
 pub const NEEDS_A_PERSON: [&str; 6] = [
     "MoveRefused",

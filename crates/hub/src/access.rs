@@ -16,11 +16,13 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
+use kube::Api;
 use kube::api::PostParams;
-use kube::{Api, Client};
 use tokio::time::Instant;
 
+use crate::context::Hub;
 use crate::failure::Failure;
+use crate::seats::Seat;
 use crate::view::{Entry, View};
 
 /// How long an answer holds, so also how long a watch outlives a right.
@@ -29,7 +31,8 @@ const QUESTIONS_AT_ONCE: usize = 8;
 
 /// One person's rights, for one request.
 pub(crate) struct Access {
-    client: Client,
+    hub: Arc<Hub>,
+    _seat: Seat,
     user: UserInfo,
     answers: Mutex<HashMap<Question, (bool, Instant)>>,
 }
@@ -55,12 +58,15 @@ impl Question {
 }
 
 impl Access {
-    pub fn new(client: &Client, user: UserInfo) -> Self {
-        Self {
-            client: client.clone(),
+    pub fn new(hub: &Arc<Hub>, user: UserInfo) -> Result<Self, Failure> {
+        Ok(Self {
+            _seat: hub
+                .seats
+                .take(user.username.as_deref().unwrap_or_default())?,
+            hub: Arc::clone(hub),
             user,
             answers: Mutex::default(),
-        }
+        })
     }
 
     pub fn name(&self) -> &str {
@@ -74,8 +80,10 @@ impl Access {
 
     /// Those whose site may be seen in their namespace.
     pub async fn visible<K: Entry>(&self, all: Vec<Arc<K>>) -> Result<Vec<Arc<K>>, Failure> {
-        self.keep(all, |it| Question::site("get", it.site(), it.scope()))
-            .await
+        self.keep(all, |it| {
+            Question::site("get", it.site(), it.namespace_or_empty())
+        })
+        .await
     }
 
     /// The same, of those that may be listed. The API server asks that itself for requests that come through it.
@@ -84,7 +92,7 @@ impl Access {
             verb: "list",
             resource: K::plural(&()).into(),
             name: String::new(),
-            namespace: it.scope().to_owned(),
+            namespace: it.namespace_or_empty().to_owned(),
         };
         self.visible(self.keep(all, list).await?).await
     }
@@ -149,7 +157,7 @@ impl Access {
         question: impl Fn(&K) -> Question,
     ) -> Result<Vec<Arc<K>>, Failure> {
         let open: std::collections::HashSet<_> = all.iter().map(|it| question(it)).collect();
-        // One after the other, so that each is asked once.
+        // The answers for all namespaces are fetched first, or each question below would ask for them at once.
         for it in &open {
             self.ask(Question {
                 namespace: String::new(),
@@ -216,7 +224,8 @@ impl Access {
             spec,
             ..SubjectAccessReview::default()
         };
-        let review = Api::all(self.client.clone())
+        let _turn = self.hub.reviews.acquire().await;
+        let review = Api::all(self.hub.client.clone())
             .create(&PostParams::default(), &review)
             .await?;
         let is_allowed = review.status.is_some_and(|it| it.allowed);

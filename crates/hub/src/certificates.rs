@@ -105,7 +105,8 @@ fn issue(namespace: &str) -> Result<Secret> {
         format!("backlot-hub.{namespace}.svc"),
         format!("backlot-page.{namespace}.svc"),
     ];
-    let (mut own, key) = (CertificateParams::new(names)?, KeyPair::generate()?);
+    let mut own = CertificateParams::new(names)?;
+    let key = KeyPair::generate()?;
     own.distinguished_name
         .push(DnType::CommonName, "backlot-hub");
     let own = own.signed_by(&key, &authority)?;

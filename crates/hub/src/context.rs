@@ -1,8 +1,10 @@
 //! What the parts of the hub share.
 
 use kube::Client;
+use tokio::sync::Semaphore;
 
 use crate::metrics::Metrics;
+use crate::seats::Seats;
 use crate::view::View;
 
 /// What the parts of the hub share.
@@ -12,6 +14,9 @@ pub struct Hub {
     /// What it knows of sites.
     pub view: View,
     pub(crate) metrics: Metrics,
+    pub(crate) seats: Seats,
+    /// Bounds the questions about rights that the API server gets at once.
+    pub(crate) reviews: Semaphore,
 }
 
 impl Hub {
@@ -21,6 +26,8 @@ impl Hub {
             client,
             view: View::default(),
             metrics: Metrics::default(),
+            seats: Seats::default(),
+            reviews: Semaphore::new(32),
         }
     }
 }

@@ -63,7 +63,9 @@ pub(crate) async fn serve(listener: TcpListener, tls: watch::Receiver<Tls>, app:
         {
             oldest.abort();
         }
-        let (tls, app, places) = (tls.borrow().clone(), app.clone(), Arc::clone(&places));
+        let tls = tls.borrow().clone();
+        let app = app.clone();
+        let places = Arc::clone(&places);
         handshakes.push_back(tokio::spawn(async move {
             if let Some(stream) = tls.accept(stream).await
                 && let Ok(place) = places.try_acquire_owned()

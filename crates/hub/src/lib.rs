@@ -20,6 +20,7 @@ mod failure;
 mod https;
 mod metrics;
 mod run;
+mod seats;
 
 pub use context::Hub;
 pub use run::run;

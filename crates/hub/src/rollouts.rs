@@ -14,18 +14,21 @@ use backlot_kubeio::cache::{self, Cache, Grouping, Key, Rules};
 use backlot_kubeio::controller::{Controller, work};
 use backlot_kubeio::queue::{Queue, Rank};
 use backlot_plan::{Inspections, plan};
-use futures::FutureExt as _;
 use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use http::StatusCode;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::watcher::Config;
 use kube::{Api, ResourceExt as _};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::Hub;
 use crate::failure::Failure;
 
 const WORKERS: usize = 4;
+const DRY_RUNS_AT_ONCE: usize = 16;
+/// After a write of its status a Rollout rests so long for each target, which bounds the bytes that it writes in a second.
+const REST_PER_TARGET: Duration = Duration::from_millis(10);
 /// Pause between two looks at the view, which cost no request.
 const LOOK: Duration = Duration::from_secs(2);
 /// Time for a site's answers about one Database; and after which no more dry runs are begun in one reconcile.
@@ -33,10 +36,8 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Carries out Rollouts from now on; answers their cache.
 pub fn start(hub: &Arc<Hub>) -> Arc<Cache<Rollout>> {
-    let (cache, queue) = (
-        Cache::new(Rules::whole(Grouping::Own)),
-        Arc::new(Queue::new(|_| Rank::Urgent)),
-    );
+    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let queue = Arc::new(Queue::new(|_| Rank::Urgent));
     let controller = Arc::new(Rollouts {
         hub: Arc::clone(hub),
         cache: Arc::clone(&cache),
@@ -76,7 +77,13 @@ impl Controller for Rollouts {
             return Ok(None);
         };
         let Step { status, edits, .. } = decide(&self.hub, &stored).await;
+        let mut pause = if stored.spec.paused || status.is("Halted") {
+            LOOK * 5
+        } else {
+            LOOK
+        };
         if stored.status.as_ref() != Some(&status) || !edits.is_empty() {
+            pause += REST_PER_TARGET * u32::try_from(status.targets.len()).unwrap_or(0);
             let decided = Rollout {
                 status: Some(status),
                 ..Rollout::clone(&stored)
@@ -94,24 +101,23 @@ impl Controller for Rollouts {
                 tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "not edited; it is tried again");
             }
         }
-        Ok(Some(LOOK))
+        Ok(Some(pause))
     }
 }
 
 async fn decide(hub: &Hub, rollout: &Rollout) -> Step {
-    let (began, mut fleet) = (Instant::now(), hub.view.fleet());
+    let began = Instant::now();
+    let mut fleet = hub.view.fleet();
     loop {
         let step = rollout::step(rollout, &fleet);
-        if step.dry_runs.is_empty() || began.elapsed() > PATIENCE {
+        if step.wanted_dry_runs.is_empty() || began.elapsed() > PATIENCE {
             return step;
         }
-        let answers = join_all(
-            step.dry_runs
-                .into_iter()
-                .map(|it| ask(hub, &rollout.spec, it)),
-        )
-        .await;
-        fleet.dry_runs.extend(answers);
+        let asked = stream::iter(step.wanted_dry_runs).map(|it| ask(hub, &rollout.spec, it));
+        let answers = asked
+            .buffer_unordered(DRY_RUNS_AT_ONCE)
+            .take_until(sleep(PATIENCE * 2));
+        fleet.dry_runs.extend(answers.collect::<Vec<_>>().await);
         // One that was changed may have fallen ill meanwhile.
         fleet = rollout::Fleet {
             dry_runs: fleet.dry_runs,
@@ -151,25 +157,24 @@ async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<Dr
             )));
         }
     }
-    let (api, values) = (
-        Api::<Database>::namespaced(client.clone(), &namespace),
-        Values::goal(spec, &target),
-    );
+    let api = Api::<Database>::namespaced(client.clone(), &namespace);
+    let values = Values::goal(spec, &target);
     let present = api.get(&name).await?;
     let edited = api
         .patch(&name, &writer().dry_run(), &Patch::Merge(values.patch()))
         .await?;
     let report = plan(&client, edited, vec![], Inspections::new()).await?;
-    let overridden = values.overridden_in(&present).filter(|_| !spec.rollback);
-    let objection = report
-        .refused
+    // On the way back a part is better than nothing.
+    let partial = report
+        .preview
+        .kept
         .into_iter()
-        .chain(report.preview.kept)
-        .chain(overridden)
-        .next();
+        .chain(values.overridden_in(&present))
+        .filter(|_| !spec.rollback);
+    let objection = report.refused.into_iter().chain(partial).next();
     let accepted = DryRun::Accepted {
         generation: present.metadata.generation.unwrap_or_default(),
-        before: values.replace_in(&present),
+        before: values.current_in(&present),
         version: target.version,
     };
     Ok(objection.map_or(accepted, DryRun::Refused))

@@ -21,7 +21,8 @@ pub(crate) struct Reservations(Mutex<HashMap<Key, Footprint>>);
 impl Reservations {
     /// Adds the quotas to a snapshot, and reserves what will be accepted by it.
     pub(crate) fn reserve(&self, caches: &Caches, key: &Key, snapshot: &mut Snapshot) {
-        let (quotas, mut granted) = (caches.quotas.in_namespace(&key.namespace), self.lock());
+        let quotas = caches.quotas.in_namespace(&key.namespace);
+        let mut granted = self.lock();
         granted.remove(key);
         if quotas.is_empty() {
             return;

@@ -13,6 +13,8 @@ use backlot_core::quantity::{self, show_bytes};
 use backlot_core::snapshot::{
     Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
 };
+use backlot_core::status::QUOTA_EXCEEDED;
+use backlot_core::wanted::Wanted;
 use backlot_core::{names, validate};
 use backlot_standard::status::Inspection;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
@@ -25,7 +27,7 @@ pub use report::{Report, STEP};
 /// What members say of themselves, by name.
 pub type Inspections = BTreeMap<String, Inspection>;
 
-/// The plan for a Database as the API server would store it. Who may not read its `pods`, or ask them, gives none.
+/// The plan for a Database as the API server would store it. Callers without access to pods pass empty collections.
 pub async fn plan(
     client: &Client,
     mut database: Database,
@@ -71,7 +73,8 @@ pub async fn plan(
     let held = status
         .and_then(|it| it.plan.clone())
         .filter(|_| is_as_accepted && is_upgrading);
-    let snapshot = observe(client, database, pods, inspections).await?;
+    let mut snapshot = observe(client, database, pods, inspections).await?;
+    add_quotas(client, &mut snapshot).await?;
     match validate::preview(&snapshot) {
         Ok(preview) => report.preview = preview,
         Err(refusals) => report.refused = refusals.into_iter().map(|it| it.message).collect(),
@@ -132,7 +135,6 @@ async fn observe(
     let images = Api::<DatabaseImage>::all(client.clone())
         .list(&ListParams::default())
         .await?;
-    let quotas = quotas(client, &database).await?;
     let own = ListParams::default().labels(&format!("{}={name}", labels::DATABASE));
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace)
         .list(&own)
@@ -161,7 +163,7 @@ async fn observe(
             secret: secret.map(Shared::from),
             pods: pods.into_iter().map(Shared::from).collect(),
             claims: claims.into_iter().map(Shared::from).collect(),
-            ..quotas
+            ..Objects::default()
         },
         agents: inspections
             .into_iter()
@@ -172,33 +174,40 @@ async fn observe(
     })
 }
 
-/// The quotas of a Database's namespace, and what others take of them.
-async fn quotas(client: &Client, database: &Database) -> Result<Objects> {
-    let (namespace, all) = (
-        database.namespace().unwrap_or_default(),
-        ListParams::default(),
-    );
-    let quotas = match Api::<DatabaseQuota>::namespaced(client.clone(), &namespace)
+/// Adds the quotas of the namespace and, if the spec asks for more, what others take of them: that needs a list of all.
+async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
+    let namespace = snapshot.database.namespace().unwrap_or_default();
+    let all = ListParams::default();
+    snapshot.objects.quotas = match Api::<DatabaseQuota>::namespaced(client.clone(), &namespace)
         .list(&all)
         .await
     {
         Err(kube::Error::Api(it)) if it.is_forbidden() || it.is_not_found() => vec![],
-        listed => listed?.items,
+        listed => listed?.into_iter().map(Shared::from).collect(),
     };
-    if quotas.is_empty() {
-        return Ok(Objects::default());
+    let has = |it: &Database| {
+        it.status
+            .as_ref()
+            .and_then(|it| it.footprint)
+            .unwrap_or_default()
+    };
+    let own = has(&snapshot.database);
+    let grows = |wanted: Wanted| wanted.footprint.zip_with(own, u64::max) != own;
+    if !snapshot.objects.quotas.is_empty()
+        && validate::check(snapshot).map_or_else(
+            |all| all.iter().any(|it| it.reason == QUOTA_EXCEEDED),
+            grows,
+        )
+    {
+        let near = Api::<Database>::namespaced(client.clone(), &namespace)
+            .list(&all)
+            .await?;
+        let others = near
+            .iter()
+            .filter(|it| it.metadata.name != snapshot.database.metadata.name);
+        snapshot.objects.taken_by_others = others.map(has).sum();
     }
-    let near = Api::<Database>::namespaced(client.clone(), &namespace)
-        .list(&all)
-        .await?;
-    let others = near
-        .iter()
-        .filter(|it| it.metadata.name != database.metadata.name);
-    Ok(Objects {
-        quotas: quotas.into_iter().map(Shared::from).collect(),
-        taken_by_others: others.filter_map(|it| it.status.as_ref()?.footprint).sum(),
-        ..Objects::default()
-    })
+    Ok(())
 }
 
 /// What only the operator's own settings refuse is not foreseen.

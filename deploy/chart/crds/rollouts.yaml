@@ -134,7 +134,7 @@ spec:
                 type: boolean
               retry:
                 default: 0
-                description: Another number has Databases tried again that have failed or were refused.
+                description: Change this number to retry failed or refused Databases.
                 format: uint64
                 minimum: 0.0
                 type: integer
@@ -329,10 +329,24 @@ spec:
                       format: int64
                       nullable: true
                       type: integer
-                    message:
-                      description: What holds it up.
+                    hold:
+                      description: What holds a Database up.
+                      enum:
+                      - Waiting
+                      - SiteAway
+                      - Unwell
                       nullable: true
                       type: string
+                    message:
+                      description: Why it is held up or has ended, for people.
+                      nullable: true
+                      type: string
+                    missedWave:
+                      description: The last wave that it missed because its site did not answer a dry run. Others are asked first.
+                      format: uint32
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     name:
                       description: Its name there.
                       type: string
@@ -349,6 +363,13 @@ spec:
                       - Done
                       - Unchanged
                       type: string
+                    relapses:
+                      description: How often it has fallen ill since it was done.
+                      format: uint8
+                      maximum: 255.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     since:
                       description: Since when it is at work; when it is done, since when it is not well.
                       format: date-time

@@ -62,6 +62,11 @@ spec:
           field in ['class', 'config', 'members', 'resources', 'storage', 'version'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
+    - message: A hub sets only Backlot's own annotations.
+      expression: >-
+        [variables.is, variables.was].all(state, state.metadata.?annotations.orValue({}).all(key,
+          key in ['backlot.dev/approved', 'backlot.dev/edited-by', 'backlot.dev/rollout'] ||
+          variables.is.metadata.?annotations[?key] == variables.was.metadata.?annotations[?key]))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -67,6 +67,7 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
     for harm in [
         json!({"spec": {"deletionPolicy": "Delete"}}),
         json!({"spec": {"backup": null}}),
+        json!({"metadata": {"annotations": {"another.example/prune": "true"}}}),
         json!({"spec": {"exposure": {"type": "NodePort"}}}),
         json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": "0"}]}}),
     ] {

@@ -3,11 +3,11 @@
 //! No machine of this size runs so many engines. So the Databases are copies of a real one's spec and status, with no operator
 //! behind them, and the sites are one real API server under several names, each with a connection of its own.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::capture;
 use backlot_dev_cluster::{Options, down, up};
 use backlot_e2e::browser;
@@ -129,7 +129,19 @@ fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()>
         "ms for kubectl get databases -A at one site",
     );
     browser::run("load.js", &json!({"page": hub.page()?, "dba": hub.dba()?}))?;
-    row(Reading::take(hub)?.peak_kib >> 10, "MiB of memory at most");
+    let whole = || {
+        kubectl
+            .command(&["get", "fleetdatabases", "-A", "--sort-by=.spec.site"])
+            .stdout(Stdio::null())
+            .spawn()
+    };
+    for reader in std::array::from_fn::<_, 16, _>(|_| whole()) {
+        ensure!(reader?.wait()?.success(), "a list has failed");
+    }
+    row(
+        Reading::take(hub)?.peak_kib >> 10,
+        "MiB of memory at most, with 16 whole lists at once",
+    );
     Ok(())
 }
 

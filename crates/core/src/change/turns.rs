@@ -8,7 +8,7 @@ use backlot_standard::manifest::RollOrder;
 use backlot_standard::verb::Verb;
 
 use crate::cluster::Group;
-use crate::reason::{Activity, working};
+use crate::reason::{Activity, WINDOW_CLOSED, working};
 use crate::revision::{differences, is_resize};
 use crate::wanted::Wanted;
 use crate::{gates, pods};
@@ -78,7 +78,7 @@ pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Opti
         "{} waits for the maintenance window, which opens at {opens}",
         member.name
     );
-    (!is_ordered).then(|| working("WindowClosed", message))
+    (!is_ordered).then(|| working(WINDOW_CLOSED, message))
 }
 
 /// The place of a group among those that restart.

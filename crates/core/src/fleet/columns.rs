@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use backlot_api::Rollout;
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
-use backlot_api::rollout::Target;
+use backlot_api::rollout::{Phase, Target};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -69,19 +69,17 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
 
 /// What whoever lists Databases must be told of a site.
 pub fn warning(site: &FleetSite) -> Option<String> {
-    let (name, status) = (
-        site.name_any(),
-        site.status.as_ref().filter(|it| !it.connected)?,
-    );
-    let shown = if status.databases.is_some() {
-        "shown as they were"
-    } else {
-        "not known, and missing here"
-    };
-    Some(format!(
-        "site {name} is away since {:.0}: its databases are {shown}",
-        status.since.as_ref()?.0
-    ))
+    let name = site.name_any();
+    let status = site.status.as_ref().filter(|it| !it.connected)?;
+    let since = status.since.as_ref()?.0;
+    Some(match status.databases {
+        Some(_) => {
+            format!("site {name} is away since {since:.0}: its databases are shown as they were")
+        }
+        None => format!(
+            "site {name} is away, at least since {since:.0}: its databases are not known, and missing here"
+        ),
+    })
 }
 
 /// The amounts of a month.
@@ -127,11 +125,13 @@ pub fn targets(rollout: &Rollout) -> Vec<(&Target, [String; 3])> {
     let row = |target: &Target| {
         let phase = format!("{:?}", target.phase);
         if is_skipped(target) {
-            return [
-                "Skipped".to_owned(),
-                or_dash(target.wave),
-                format!("by spec.skip; it was {phase}"),
-            ];
+            let keeps_change = target.before.is_some() && target.phase == Phase::Pending;
+            let why = if keeps_change {
+                "it keeps the change until it is taken out of spec.skip".to_owned()
+            } else {
+                format!("by spec.skip; it was {phase}")
+            };
+            return ["Skipped".to_owned(), or_dash(target.wave), why];
         }
         [
             phase,

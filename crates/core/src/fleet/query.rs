@@ -37,7 +37,8 @@ pub enum Filter {
 impl Filter {
     /// Whether it holds.
     pub fn matches(&self, database: &FleetDatabase, now: Timestamp) -> bool {
-        let (spec, state) = (&database.spec, database.state());
+        let spec = &database.spec;
+        let state = database.state();
         match self {
             Self::Site(site) => spec.site == *site,
             Self::Namespace(name) => database.metadata.namespace.as_ref() == Some(name),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use backlot_api::database::Window;
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::{FleetDatabase, FleetDatabaseSpec, FleetDatabaseStatus, Health};
 use backlot_api::{Database, DatabaseStatus, Scalar, labels};
@@ -12,6 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use serde_json::json;
 
+use crate::reason::{REFUSED, WINDOW_CLOSED};
 use crate::{gates, stopping};
 
 /// Most labels and settings of an entry.
@@ -22,19 +24,19 @@ const MOST_ITEMS: usize = 16;
 /// The entry of a Database.
 pub fn of(site: &str, database: &Database) -> FleetDatabase {
     let none = DatabaseStatus::default();
-    let (spec, status) = (&database.spec, database.status.as_ref().unwrap_or(&none));
-    let mut entry = unreadable(site, &database.metadata);
+    let spec = &database.spec;
+    let status = database.status.as_ref().unwrap_or(&none);
+    let mut entry = from_metadata(site, &database.metadata);
     entry.spec.class = word(&spec.class);
-    entry.spec.version = class_version(database).map(word);
+    entry.spec.class_version = class_version(database).map(word);
     let settings = spec.config.iter().take(MOST_KEYS);
     entry.spec.config = settings
         .map(|(key, value)| (word(key), brief(value)))
         .collect();
-    entry.spec.window = spec
-        .changes
-        .window
-        .clone()
-        .filter(|it| it.schedule.len() + it.duration.len() <= 160);
+    entry.spec.window = spec.changes.window.as_ref().map(|it| Window {
+        schedule: line(&it.schedule),
+        duration: word(&it.duration),
+    });
     let members = status.groups.iter().flat_map(|group| &group.members);
     let zones: BTreeSet<_> = members.filter_map(|it| it.zone.as_deref()).collect();
     let mut footprint = status.footprint.unwrap_or_default();
@@ -73,6 +75,17 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
 
 /// The entry of one of which only the metadata can be read.
 pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
+    let summary = "the hub cannot read it; is the site's Backlot newer?".to_owned();
+    FleetDatabase {
+        status: Some(FleetDatabaseStatus {
+            summary,
+            ..FleetDatabaseStatus::default()
+        }),
+        ..from_metadata(site, metadata)
+    }
+}
+
+fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     let database = word(metadata.name.as_deref().unwrap_or_default());
     let own = metadata.labels.iter().flatten().take(MOST_KEYS);
     let own = own.map(|(key, value)| (line(key), word(value)));
@@ -99,11 +112,24 @@ pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
             database,
             ..FleetDatabaseSpec::default()
         },
-        status: Some(FleetDatabaseStatus {
-            summary: "the hub cannot read it; is the site's Backlot newer?".to_owned(),
-            ..FleetDatabaseStatus::default()
-        }),
+        status: None,
     }
+}
+
+/// An entry without what its tenant can make large.
+pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
+    entry
+        .metadata
+        .labels
+        .iter_mut()
+        .for_each(|all| all.retain(|key, _| key == labels::SITE));
+    entry.spec.config.clear();
+    entry.status = Some(FleetDatabaseStatus {
+summary: "its labels and settings, or the Databases of its namespace, are more than the hub keeps".to_owned(),
+footprint: entry.state().footprint,
+..FleetDatabaseStatus::default()
+});
+    entry
 }
 
 /// The entry from the moment at which its site stopped answering.
@@ -175,8 +201,8 @@ fn health(database: &Database, status: &DatabaseStatus) -> Health {
     let is_refused = status
         .summary
         .as_ref()
-        .is_some_and(|it| it.starts_with("Refused"));
-    let awaits_window = find("Progressing").is_some_and(|it| it.reason == "WindowClosed");
+        .is_some_and(|it| it.starts_with(REFUSED));
+    let awaits_window = find("Progressing").is_some_and(|it| it.reason == WINDOW_CLOSED);
     let verdicts = [
         (
             database.metadata.deletion_timestamp.is_some(),

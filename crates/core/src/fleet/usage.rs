@@ -63,7 +63,8 @@ impl Meter {
             storage_bytes,
         } = self.footprint;
         let rates = [members, memory_bytes >> 20, storage_bytes >> 20];
-        let (mut months, mut from) = (self.months.clone(), Some(self.since));
+        let mut months = self.months.clone();
+        let mut from = Some(self.since);
         while let Some(begin) = from.filter(|it| *it <= now && rates != [0; 3]) {
             from = next_month(begin);
             let seconds = from

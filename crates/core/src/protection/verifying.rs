@@ -11,6 +11,7 @@ use kube::{Resource as _, ResourceExt as _};
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say, since, taken};
 use crate::origin::{RESTORE_FAILED, VERIFICATION_FAILED};
 use crate::quantity::show_bytes;
+use crate::reason::QUOTA_EXCEEDED;
 use crate::volumes;
 
 /// Condition of a Backup.
@@ -98,9 +99,13 @@ fn judge(facts: &Facts<'_>, backup: &Backup, trial: &Database) -> Option<Act> {
     };
     let summary = of_trial.and_then(|status| status.summary.as_deref());
     let late = format!("not restored within a day: {}", summary.unwrap_or_default());
+    // That says nothing about the backup.
+    let lacks_room = of_trial
+        .and_then(|it| find(&it.conditions, "Ready"))
+        .is_some_and(|it| it.reason == QUOTA_EXCEEDED);
     let said = match restored.filter(is_over) {
         Some(it) => (VERIFIED, it.status == "True", &*it.reason, &*it.message),
-        None if since(trial.creation_timestamp()?.0, facts.now) > DAY => {
+        None if since(trial.creation_timestamp()?.0, facts.now) > DAY && !lacks_room => {
             (VERIFIED, false, RESTORE_FAILED, &*late)
         }
         None => return None,

@@ -7,7 +7,8 @@ mod version;
 use backlot_api::database::{
     BindingReference, DatabaseStatus, GroupStatus, LastLeader, MemberRecord, Revision,
 };
-use backlot_api::labels::{CLUSTER_UID, COMPONENT};
+use backlot_api::database_quota::Footprint;
+use backlot_api::labels::{CLUSTER_UID, COMPONENT, LEFT};
 use backlot_standard::request::MemberState;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -16,13 +17,15 @@ use kube::ResourceExt;
 use crate::build::has_leader;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
-pub use crate::reason::NEEDS_A_PERSON;
-use crate::reason::{creating, is_unapplied, stuck, truncate, working};
-use crate::snapshot::Snapshot;
+use crate::reason::{
+    MEMBERS_RETURN, WINDOW_CLOSED, creating, is_unapplied, stuck, truncate, working,
+};
+pub use crate::reason::{NEEDS_A_PERSON, QUOTA_EXCEEDED, REFUSED};
+use crate::snapshot::{Snapshot, belongs_to};
 use crate::stopping::{STOPPED, STOPPING};
 use crate::validate::{Refusal, Validation};
 use crate::wanted::Wanted;
-use crate::{aside, exposure, names, origin, routes, tls};
+use crate::{aside, exposure, names, origin, routes, tls, volumes};
 use members::Members;
 pub(crate) use verdict::verdict;
 use verdict::{Course, Verdict};
@@ -169,7 +172,7 @@ fn followed(
     // Or people would expect the edit in the window, for which an earlier one waits.
     let work = course
         .work
-        .filter(|it| !is_held || it.reason != "WindowClosed");
+        .filter(|it| !is_held || it.reason != WINDOW_CLOSED);
     let told = Course { work, ..course };
     let ready_now = verdict::ready(is_complete, &counts, &unhealthy, told, &available);
     let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
@@ -230,7 +233,7 @@ fn planned(
     DatabaseStatus {
         cluster_uid: Some(wanted.cluster_uid.clone()),
         version: runs.map(|revision| revision.version.clone()),
-        footprint: Some(wanted.footprint),
+        footprint: Some(footprint(snapshot, wanted, plan, previous.footprint)),
         class_version: Some(wanted.class_version.clone()),
         image: runs.map(|revision| revision.image.clone()),
         // What `spec.members` scales, and the pods by which it may be scaled.
@@ -251,6 +254,40 @@ fn planned(
             .filter(|_| wanted.tls.is_some()),
         ..previous
     }
+}
+
+/// What the spec reserves. What an earlier one had beyond that is free only when members and volumes have let it go.
+fn footprint(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    plan: &Plan,
+    before: Option<Footprint>,
+) -> Footprint {
+    let members = plan.groups.iter().flat_map(|group| {
+        group.members.iter().map(|member| {
+            let revision = group
+                .revisions
+                .iter()
+                .find(|it| it.number == member.revision);
+            Footprint {
+                members: 1,
+                memory_bytes: revision.map_or(0, |it| it.memory_bytes),
+                storage_bytes: 0,
+            }
+        })
+    });
+    let claims =
+        snapshot.objects.claims.iter().filter(|it| {
+            belongs_to(*it, &wanted.cluster_uid) && !it.annotations().contains_key(LEFT)
+        });
+    let volumes = claims.map(|it| Footprint {
+        storage_bytes: volumes::requested(it).unwrap_or(0),
+        ..Footprint::default()
+    });
+    let held = before
+        .unwrap_or_default()
+        .zip_with(members.chain(volumes).sum(), u64::min);
+    wanted.footprint.zip_with(held, u64::max)
 }
 
 /// Why clients are kept out, if they are.
@@ -276,7 +313,7 @@ fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Acti
 
 /// What goes on without a step of the plan.
 fn unplanned_work(is_new: bool, returning: Option<&str>) -> Option<Activity> {
-    let comes_back = |member| working("MembersReturn", format!("{member} comes back"));
+    let comes_back = |member| working(MEMBERS_RETURN, format!("{member} comes back"));
     is_new.then(creating).or_else(|| returning.map(comes_back))
 }
 
@@ -346,10 +383,7 @@ fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
         );
     }
     verdicts.insert(2, verdict("Degraded", !is_waiting, reason, message.clone()));
-    format!(
-        "{}: {message}",
-        if is_waiting { "Waits" } else { "Refused" }
-    )
+    format!("{}: {message}", if is_waiting { "Waits" } else { REFUSED })
 }
 
 /// Status while all members are stopped, for this reason.

@@ -122,9 +122,35 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
 /// # Errors
 /// Every refusal, at least one.
 pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
-    let wanted = check(snapshot)?;
-    admission::judge(snapshot, accepted(snapshot).as_ref(), &wanted)
-        .map_err(|refusal| vec![refusal])
+    let mut wanted = check(snapshot)?;
+    let before = accepted(snapshot);
+    // Who cannot read the founding record, or ask members, goes by the spec that they follow.
+    if let (None, Some(before), Some(image)) = (
+        &snapshot.objects.secret,
+        &before,
+        snapshot.images.get(&wanted.image),
+    ) {
+        let chosen = before
+            .components
+            .iter()
+            .map(|it| (it.declared.name.clone(), it.config.clone()));
+        let refusals = settings::immutable_ones_are(
+            &Draft::parse(snapshot, &snapshot.database.spec, image),
+            &chosen.collect(),
+        );
+        if !refusals.is_empty() {
+            return Err(refusals);
+        }
+    }
+    if let Some(before) = before.as_ref().filter(|_| snapshot.agents.is_empty()) {
+        let applied: Vec<_> = before.components.iter().map(|it| &it.config).collect();
+        wanted.kept.extend(settings::keep_as_applied(
+            &wanted.manifest,
+            &applied,
+            &mut wanted.components,
+        ));
+    }
+    admission::judge(snapshot, before.as_ref(), &wanted).map_err(|refusal| vec![refusal])
 }
 
 /// Checks a snapshot's spec against its image and what exists.

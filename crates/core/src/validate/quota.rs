@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use super::draft::{Draft, Part};
 use super::sizes;
 use crate::quantity::{self, show_bytes};
-use crate::reason::{Refusal, refuse};
+use crate::reason::{QUOTA_EXCEEDED, Refusal, refuse};
 
 pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
     let grown = sizes::growth(draft.spec).map_or(0, |growth| growth.max);
@@ -39,7 +39,7 @@ pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
     };
     let judge = |quota: &DatabaseQuota| {
         let has = status.and_then(|it| it.footprint).or_else(accepted);
-        let class = other_class(draft, quota).filter(|_| has.is_none());
+        let class = other_class(draft, quota).filter(|_| has.is_none() && draft.founding.is_none());
         class
             .into_iter()
             .chain(excesses(draft, quota, has.unwrap_or_default()))
@@ -47,7 +47,7 @@ pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
     let quotas = draft.snapshot.objects.quotas.iter();
     quotas
         .flat_map(|it| judge(it))
-        .map(|why| refuse("QuotaExceeded", why))
+        .map(|why| refuse(QUOTA_EXCEEDED, why))
         .collect()
 }
 

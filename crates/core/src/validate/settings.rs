@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::config::{self, Apply, RoleOrder, Setting, SettingError};
-use backlot_standard::manifest::Elections;
+use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::result::Role;
 use backlot_standard::status::{EnginePhase, MemberStatus};
 
 use super::draft::{Draft, Part};
 use super::sizes;
 use crate::class;
-use crate::reason::{Activity, Refusal, paused, refuse};
+use crate::reason::{Activity, Refusal, SETTING_KEPT, paused, refuse};
 use crate::snapshot::Observed;
 use crate::wanted::WantedComponent;
 
@@ -52,16 +52,25 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
 
 /// What was chosen at the founding holds for ever.
 pub(super) fn immutable_ones_stay(draft: &Draft<'_>) -> Vec<Refusal> {
-    let Some(founding) = &draft.founding else {
-        return vec![];
-    };
+    draft
+        .founding
+        .as_ref()
+        .map(|it| immutable_ones_are(draft, &it.immutable))
+        .unwrap_or_default()
+}
+
+/// The same, given what was chosen, by component.
+pub(super) fn immutable_ones_are(
+    draft: &Draft<'_>,
+    chosen: &BTreeMap<String, BTreeMap<String, String>>,
+) -> Vec<Refusal> {
     let settings = draft.image.manifest.config.iter();
     let immutable: Vec<_> = settings
         .filter(|(_, setting)| setting.apply == Apply::Immutable)
         .collect();
     let mut refusals = vec![];
     for part in &draft.parts {
-        let Some(chosen) = founding.immutable.get(&part.component.name) else {
+        let Some(chosen) = chosen.get(&part.component.name) else {
             continue;
         };
         for (key, setting) in &immutable {
@@ -104,10 +113,6 @@ pub(super) fn keep_what_cannot_be_lowered(
     draft: &Draft<'_>,
     components: &mut [WantedComponent],
 ) -> Vec<Activity> {
-    let mut kept = vec![];
-    if draft.image.manifest.elections != Elections::Agent {
-        return kept;
-    }
     let statuses = draft.snapshot.agents.values().filter_map(Observed::known);
     let running = statuses.filter(|status| status.engine.phase == EnginePhase::Running);
     let running: Vec<_> = running.collect();
@@ -119,7 +124,20 @@ pub(super) fn keep_what_cannot_be_lowered(
     let is_led = running.iter().any(|status| leads(status));
     let judged = running.iter().filter(|status| !is_led || leads(status));
     let applied: Vec<_> = judged.map(|status| &status.config.applied).collect();
-    let settings = draft.image.manifest.config.iter();
+    keep_as_applied(&draft.image.manifest, &applied, components)
+}
+
+/// The same, given the settings that are in force.
+pub(super) fn keep_as_applied(
+    manifest: &Manifest,
+    applied: &[&BTreeMap<String, String>],
+    components: &mut [WantedComponent],
+) -> Vec<Activity> {
+    let mut kept = vec![];
+    if manifest.elections != Elections::Agent {
+        return kept;
+    }
+    let settings = manifest.config.iter();
     for (key, setting) in
         settings.filter(|(_, setting)| setting.raise_first_on == Some(RoleOrder::Followers))
     {
@@ -131,7 +149,7 @@ pub(super) fn keep_what_cannot_be_lowered(
                 }
                 let (is, to) = (show(setting, before), show(setting, wanted.config.get(key)));
                 kept.push(paused(
-                    "SettingKept",
+                    SETTING_KEPT,
                     format!(
                         "{key} stays {is}, not {to}: followers of this engine refuse less than their \
                          leader had, and this operator cannot lower it yet"

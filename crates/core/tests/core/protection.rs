@@ -333,3 +333,19 @@ fn a_backup_names_the_version_that_members_run_and_its_trial_has_their_room() {
     scene.complete("a", &["a"]);
     assert_eq!(json!(scene.trial)["spec"]["storage"]["size"], "2Gi");
 }
+
+#[test]
+fn a_trial_without_room_in_the_quota_says_nothing_of_the_backup() {
+    let mut scene =
+        Scene::new(json!({"members": 1, "backup": {"store": "vault", "verify": "weekly"}}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    for (reason, is_judged) in [("QuotaExceeded", false), ("PodNotStarting", true)] {
+        let told = json!({"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": scene.now});
+        let trial = scene.trial.as_mut().unwrap();
+        trial.status = read(json!({"conditions": [told]}));
+        trial.metadata.creation_timestamp = read(json!(scene.now - SignedDuration::from_hours(25)));
+        scene.settle();
+        assert_eq!(scene.trial.is_none(), is_judged);
+    }
+}

@@ -207,6 +207,13 @@ fn a_setting_that_followers_need_first_is_lowered_on_the_leader_first() {
 fn where_agents_elect_such_a_setting_stays_as_it_was_and_says_so() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-workers": 4}}));
+    let mut unasked = world.snapshot();
+    unasked.agents.clear();
+    assert_eq!(
+        validate::preview(&unasked).unwrap().kept.len(),
+        1,
+        "it is foreseen without asking members"
+    );
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
@@ -275,4 +282,15 @@ fn what_only_followers_had_raised_is_taken_back() {
         "False Settled: nothing is to be changed"
     );
     assert_eq!(restarts(&world), ["orders-1", "orders-1"]);
+}
+
+#[test]
+fn who_may_not_read_the_secret_foresees_that_a_setting_is_immutable() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 1}));
+    for (value, is_accepted) in [("small", true), ("large", false)] {
+        world.edit(json!({"config": {"page-size": value}}));
+        let mut snapshot = world.snapshot();
+        snapshot.objects.secret = None;
+        assert_eq!(validate::preview(&snapshot).is_ok(), is_accepted);
+    }
 }

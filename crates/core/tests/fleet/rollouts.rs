@@ -4,7 +4,7 @@ use backlot_api::rollout::Phase;
 use backlot_core::fleet::rollout::Order;
 use serde_json::json;
 
-use crate::world::{World, at, conditions};
+use crate::world::{World, at, conditions, merge};
 
 #[track_caller]
 fn comes_to(world: &mut World, words: &str, changed: usize) {
@@ -52,7 +52,7 @@ fn a_canary_that_suffers_at_work_or_afterwards_halts_all_until_a_person_acts() {
 }
 
 #[test]
-fn a_canary_that_flaps_never_ends_its_soak() {
+fn a_canary_that_flaps_halts_all() {
     let mut world = World::new(3, &json!({}));
     for kinds in [["Available", "Ready"], ["Available", "Degraded"]]
         .iter()
@@ -62,7 +62,7 @@ fn a_canary_that_flaps_never_ends_its_soak() {
         world.patch(&at(0), &conditions(kinds));
         world.run(2);
     }
-    assert_eq!(world.changed(), 1);
+    comes_to(&mut world, "again and again", 1);
 }
 
 #[test]
@@ -120,6 +120,8 @@ fn pauses_and_windows_hold() {
     comes_to(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(5), Phase::Done);
     world.order(&Order::Resume);
+    comes_to(&mut world, "CanariesDone", 1);
+    world.order(&Order::Promote);
     comes_to(&mut world, "RolledOut", 6);
 }
 
@@ -138,7 +140,13 @@ fn a_rollback_leaves_what_others_have_set_and_another_database_of_the_same_name(
     world.patch(&at(0), &json!({"spec": {"config": {"cache": "7"}}}));
     world.patch(&at(1), &json!({"metadata": {"uid": "another"}}));
     world.order(&Order::Rollback);
-    comes_to(&mut world, "other values since", 2);
+    world.order(&Order::Skip {
+        place: at(2).to_string(),
+    });
+    comes_to(&mut world, "RolledBack: 1 done, 1 unchanged, 1 skipped", 2);
+    assert_eq!(world.databases[&at(0)].spec.config["cache"], "7".into());
+    world.rollout.spec.skip.clear();
+    comes_to(&mut world, "RolledBack: 2 done", 1);
 }
 
 #[test]
@@ -164,5 +172,121 @@ fn a_wrong_spec_names_its_field_and_edits_nothing() {
         ),
     ] {
         comes_to(&mut World::new(2, &spec), words, 0);
+    }
+}
+
+/// Two are done, one at a time, and the second, of west, has just fallen ill.
+fn second_is_ill() -> World {
+    let mut world = World::new(6, &json!({"maxConcurrent": {"total": 1}}));
+    world.run(5);
+    world.patch(&at(1), &conditions(&["Degraded"]));
+    world.run(1);
+    world
+}
+
+#[test]
+fn harm_is_not_forgotten_by_a_retry_a_site_that_goes_away_or_a_lost_status() {
+    let mut world = second_is_ill();
+    comes_to(&mut world, "Halted", 2);
+    world.rollout.spec.max_concurrent.total = 10;
+    world.order(&Order::Retry);
+    comes_to(&mut world, "Updating", 2);
+    world.rollout.status = None;
+    comes_to(&mut world, "an earlier Rollout of this name", 2);
+
+    let mut world = second_is_ill();
+    world.connect("west", false);
+    comes_to(&mut world, "not well when its site went away", 2);
+}
+
+#[test]
+fn what_nobody_can_see_has_not_soaked() {
+    let mut world = World::new(2, &json!({}));
+    world.run(2);
+    world.patch(
+        &at(0),
+        &json!({"status": {"summary": "Refused: another edit"}}),
+    );
+    comes_to(&mut world, "nobody can tell", 1);
+    world.patch(&at(0), &json!({"status": {"summary": "Ready"}}));
+    world.run(4);
+    assert_eq!(world.phase(1), Phase::Done);
+    world.connect("west", false);
+    comes_to(&mut world, "HeldUp: west", 2);
+}
+
+#[test]
+fn a_setting_that_the_operator_keeps_is_not_rolled_back() {
+    let mut world = World::new(2, &json!({}));
+    comes_to(&mut world, "RolledOut", 2);
+    let mut kept = conditions(&["Progressing", "Ready", "Available"]);
+    merge(
+        &mut kept["status"]["conditions"][0],
+        &json!({"status": "False", "reason": "SettingKept", "message": "cache stays `2`"}),
+    );
+    world.patch(&at(0), &kept);
+    world.order(&Order::Rollback);
+    comes_to(
+        &mut world,
+        "Refused: 1 is left; east/team-0/db-0: cache stays",
+        0,
+    );
+}
+
+#[test]
+fn an_obstacle_halts_when_it_has_stood_for_a_while() {
+    let mut world = World::new(2, &json!({}));
+    world.run(1);
+    world.patch(&at(0), &conditions(&["Progressing", "Available"]));
+    world.run(10);
+    let mut stuck = conditions(&["Degraded", "Available"]);
+    merge(
+        &mut stuck["status"]["conditions"][0],
+        &json!({"reason": "UpdateStopped", "lastTransitionTime": world.fleet.now}),
+    );
+    world.patch(&at(0), &stuck);
+    assert!(world.run(3).starts_with("Updating"));
+    assert!(world.run(3).starts_with("Halted"));
+}
+
+#[test]
+fn below_is_judged_when_the_version_is_known() {
+    let mut world = World::new(2, &json!({"selector": {"below": "2"}, "paused": true}));
+    world.patch(&at(0), &json!({"status": {"version": null}}));
+    world.run(1);
+    world.patch(&at(0), &json!({"status": {"version": "1.9"}}));
+    world.patch(&at(1), &json!({"status": {"version": "3"}}));
+    world.order(&Order::Resume);
+    comes_to(&mut world, "1 done, 1 unchanged", 1);
+}
+
+#[test]
+fn too_many_databases_can_be_skipped() {
+    let mut world = World::new(1501, &json!({}));
+    assert!(world.run(1).contains("more than 1500"));
+    world.order(&Order::Skip {
+        place: "west/team-1".into(),
+    });
+    assert!(world.run(1).starts_with("Updating"));
+}
+
+#[test]
+fn canaries_that_refuse_halt_it_and_a_mistyped_skip_is_not_taken() {
+    let mut world = World::new(3, &json!({"canaries": {"matchLabels": {"tier": "test"}}}));
+    world.patch(&at(1), &json!({"metadata": {"labels": {"tier": "test"}}}));
+    world.refusing.push(at(1));
+    comes_to(
+        &mut world,
+        "Refused: 3 are left; west/team-1/db-1: no way",
+        0,
+    );
+    for place in ["wset", "west/team", "team-1/db-1"] {
+        assert!(
+            Order::Skip {
+                place: place.into()
+            }
+            .objection(&world.rollout)
+            .is_some()
+        );
     }
 }

@@ -95,11 +95,11 @@ impl World {
         self.fleet.dry_runs.clear();
         while !is_over(&self.rollout) {
             let step = step(&self.rollout, &self.fleet);
-            if step.dry_runs.is_empty() {
+            if step.wanted_dry_runs.is_empty() {
                 self.rollout.status = from_value(json!(step.status)).unwrap();
                 return step.edits;
             }
-            for target in step.dry_runs {
+            for target in step.wanted_dry_runs {
                 self.fleet
                     .dry_runs
                     .insert(target.address.clone(), self.dry_run(target));
@@ -112,9 +112,10 @@ impl World {
         if self.refusing.contains(&target.address) {
             return DryRun::Refused("no way".into());
         }
-        let (database, spec) = (&self.databases[&target.address], &self.rollout.spec);
+        let database = &self.databases[&target.address];
+        let spec = &self.rollout.spec;
         target.version.clone_from(&spec.change.version);
-        let before = Values::goal(spec, &target).replace_in(database);
+        let before = Values::goal(spec, &target).current_in(database);
         DryRun::Accepted {
             generation: database.metadata.generation.unwrap(),
             before,
@@ -156,6 +157,7 @@ impl World {
     }
 
     pub fn order(&mut self, order: &Order) {
+        assert_eq!(order.objection(&self.rollout), None);
         let patch = order.patch(&self.rollout);
         merge(&mut self.rollout, &patch);
     }

@@ -14,7 +14,8 @@ pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let version = json!({"groupVersion": own, "version": FleetSite::version(&())});
     let group = json!({"apiVersion": "v1", "kind": "APIGroup", "name": GROUP, "versions": [version], "preferredVersion": version});
     let resources = json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": own, "resources": kinds.each_ref().map(resource)});
-    let (open_api, open_api_path) = (open_api(&kinds), format!("/openapi/v3/apis/{own}"));
+    let open_api = open_api(&kinds);
+    let open_api_path = format!("/openapi/v3/apis/{own}");
     let link = format!(
         "{open_api_path}?hash={:X}",
         Sha256::digest(open_api.to_string())
@@ -57,10 +58,8 @@ fn open_api(kinds: &[Definition]) -> Value {
         names, versions, ..
     } in kinds
     {
-        let (kind, name) = (
-            json!({"group": GROUP, "version": version, "kind": names.kind}),
-            format!("dev.backlot.fleet.{version}.{}", names.kind),
-        );
+        let kind = json!({"group": GROUP, "version": version, "kind": names.kind});
+        let name = format!("dev.backlot.fleet.{version}.{}", names.kind);
         let mut schema = json!(versions[0].schema)["openAPIV3Schema"].take();
         schema["x-kubernetes-group-version-kind"] = json!([kind]);
         for (field, kind) in [

@@ -1,14 +1,16 @@
 //! What differs between the kinds of the view, and the two forms in which they are sent.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::Json;
+use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
 use backlot_core::fleet::columns;
+use futures::stream;
 use http::HeaderMap;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use jiff::Timestamp;
-use kube::api::{ListMeta, ObjectList, TypeMeta};
 use kube::{CustomResourceExt, ResourceExt as _};
 use serde_json::{Value, json};
 
@@ -90,9 +92,7 @@ pub(super) enum Format {
 
 impl Format {
     pub fn of(headers: &HeaderMap, options: &Options) -> Self {
-        let accepted = headers
-            .get(http::header::ACCEPT)
-            .and_then(|it| it.to_str().ok());
+        let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok());
         if accepted.is_some_and(|it| it.contains("as=Table")) {
             Self::Table {
                 has_objects: options.include_object.as_deref() == Some("Object"),
@@ -103,59 +103,56 @@ impl Format {
     }
 
     pub fn one<K: Served>(self, object: &K) -> Value {
-        match self {
-            Self::Objects => json!(object),
-            Self::Table { has_objects } => table(
-                &object.resource_version().unwrap_or_default(),
-                &[object],
-                has_objects,
-            ),
+        if self == Self::Objects {
+            return json!(object);
         }
+        let (mut table, rows) = self.envelope::<K>(&object.resource_version().unwrap_or_default());
+        table[rows] = json!([self.item(object)]);
+        table
     }
 
-    pub fn list<K: Served>(self, revision: u64, all: &[Arc<K>]) -> Response {
-        let (revision, items) = (revision.to_string(), all.iter().map(|it| &**it).collect());
-        match self {
-            Self::Objects => {
-                let types = TypeMeta {
-                    api_version: K::api_version(&()).into(),
-                    kind: format!("{}List", K::kind(&())),
-                };
-                let metadata = ListMeta {
-                    resource_version: Some(revision),
-                    ..ListMeta::default()
-                };
-                Json(ObjectList {
-                    types,
-                    metadata,
-                    items,
-                })
-                .into_response()
-            }
-            Self::Table { has_objects } => {
-                Json(table(&revision, &items, has_objects)).into_response()
-            }
-        }
+    /// Items are written as the reader takes them, so that a list costs the hub no more than its pointers.
+    pub fn list<K: Served>(self, revision: u64, all: Vec<Arc<K>>) -> Response {
+        let (envelope, items) = self.envelope::<K>(&revision.to_string());
+        let mut open = envelope.to_string();
+        open.pop();
+        let head = format!("{open},\"{items}\":[");
+        let items = all.into_iter().enumerate().map(move |(index, it)| {
+            format!("{}{}", if index == 0 { "" } else { "," }, self.item(&*it))
+        });
+        let parts = [head].into_iter().chain(items).chain(["]}".to_owned()]);
+        let body = Body::from_stream(stream::iter(parts.map(Ok::<_, Infallible>)));
+        ([(CONTENT_TYPE, "application/json")], body).into_response()
     }
-}
 
-fn table<K: Served>(revision: &str, all: &[&K], has_objects: bool) -> Value {
-    let now = Timestamp::now();
-    let column = |name: &str, format: &str| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0});
-    let columns: Vec<_> = [column("Name", "name")]
-        .into_iter()
-        .chain(K::COLUMNS.iter().map(|it| column(it, "")))
-        .collect();
-    let row = |it: &&K| {
-        let object = if has_objects {
-            json!(it)
-        } else {
-            json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": it.meta()})
+    /// A list without its items, and the key under which those go.
+    fn envelope<K: Served>(self, revision: &str) -> (Value, &'static str) {
+        let metadata = json!({"resourceVersion": revision});
+        if self == Self::Objects {
+            let kind = format!("{}List", K::kind(&()));
+            return (
+                json!({"apiVersion": K::api_version(&()), "kind": kind, "metadata": metadata}),
+                "items",
+            );
+        }
+        let column = |name: &str, format: &str| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0});
+        let mut columns = vec![column("Name", "name")];
+        columns.extend(K::COLUMNS.iter().map(|it| column(it, "")));
+        (
+            json!({"apiVersion": "meta.k8s.io/v1", "kind": "Table", "metadata": metadata, "columnDefinitions": columns}),
+            "rows",
+        )
+    }
+
+    fn item<K: Served>(self, it: &K) -> Value {
+        let object = match self {
+            Self::Objects => return json!(it),
+            Self::Table { has_objects: true } => json!(it),
+            Self::Table { has_objects: false } => {
+                json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": it.meta()})
+            }
         };
-        let cells = [vec![it.name_any()], it.cells(now)].concat();
+        let cells = [vec![it.name_any()], it.cells(Timestamp::now())].concat();
         json!({"cells": cells, "object": object})
-    };
-    let mut table = json!({"apiVersion": "meta.k8s.io/v1", "kind": "Table", "metadata": {"resourceVersion": revision}, "columnDefinitions": columns});
-    table["rows"] = all.iter().map(row).collect();
-    table
+    }
 }

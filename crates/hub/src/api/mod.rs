@@ -74,10 +74,8 @@ async fn one<K: Served>(
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let (access, site) = (
-        caller(&hub, &headers)?,
-        name.rsplit('.').next().unwrap_or_default(),
-    );
+    let access = caller(&hub, &headers)?;
+    let site = name.rsplit('.').next().unwrap_or_default();
     if !access.sees(site, &namespace).await? {
         let why = format!(
             "{} may not get fleetsites/{site} in the namespace {namespace}",
@@ -89,9 +87,12 @@ async fn one<K: Served>(
         namespace,
         name: name.clone(),
     }) else {
-        if hub.view.sites.get(&Key::global(site)).is_some() {
+        if hub.view.sites.get(&Key::global(site)).is_some() && !hub.view.is_connected(site) {
             // Of a site that is away nobody knows that it has no such thing.
-            hub.view.client(site)?;
+            return Err(Failure::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("site {site} is away"),
+            ));
         }
         return Err(Failure::new(
             StatusCode::NOT_FOUND,
@@ -107,7 +108,8 @@ async fn list<K: Served>(
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let (access, format) = (caller(&hub, &headers)?, Format::of(&headers, &options));
+    let access = caller(&hub, &headers)?;
+    let format = Format::of(&headers, &options);
     let selection = Selection::<K>::parse(&namespace, &options)?;
     if options.is_watch() {
         return watch::Watch {
@@ -127,17 +129,17 @@ async fn list<K: Served>(
     let all = access.visible(selection.among(all)).await?;
     let namespaces = all
         .iter()
-        .map(|it| it.scope())
+        .map(|it| it.namespace_or_empty())
         .chain([&*namespace])
         .collect();
     let warnings = access.warnings(&hub.view, &namespaces).await?.into_iter();
     // RFC 7234, 5.5; kubectl prints them.
     let warnings = AppendHeaders(warnings.map(|it| (WARNING, format!("299 - \"{it}\""))));
-    Ok((warnings, format.list(revision, &all)).into_response())
+    Ok((warnings, format.list(revision, all)).into_response())
 }
 
 /// Who asks, by the headers that the aggregation layer sets.
-fn caller(hub: &Hub, headers: &HeaderMap) -> Result<Access, Failure> {
+fn caller(hub: &Arc<Hub>, headers: &HeaderMap) -> Result<Access, Failure> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let name = headers
         .get("x-remote-user")
@@ -159,5 +161,5 @@ fn caller(hub: &Hub, headers: &HeaderMap) -> Result<Access, Failure> {
         extra: Some(extra),
         uid: None,
     };
-    Ok(Access::new(&hub.client, user))
+    Access::new(hub, user)
 }

@@ -62,7 +62,9 @@ impl<K: Selectable> Selection<K> {
     pub fn parse(namespace: &str, options: &Options) -> Result<Self, Failure> {
         let mut known: Vec<Field<K>> = vec![
             ("metadata.name", |it| it.name_any()),
-            ("metadata.namespace", |it| it.scope().to_owned()),
+            ("metadata.namespace", |it| {
+                it.namespace_or_empty().to_owned()
+            }),
         ];
         known.extend(K::FIELDS);
         let field = |term| {
@@ -95,7 +97,7 @@ impl<K: Selectable> Selection<K> {
     }
 
     pub fn matches(&self, object: &K) -> bool {
-        (self.namespace.is_empty() || self.namespace == object.scope())
+        (self.namespace.is_empty() || self.namespace == object.namespace_or_empty())
             && self.labels.matches(object.labels())
             && self
                 .fields

@@ -37,7 +37,8 @@ pub(super) fn expired() -> Failure {
 
 impl<K: Served> Watch<K> {
     pub async fn start(self, options: &Options) -> Result<Response, Failure> {
-        let (from, format) = (options.revision()?, self.format);
+        let from = options.revision()?;
+        let format = self.format;
         let (present, all) = K::store(&self.hub.view).list();
         let (cursor, first) = if options.send_initial_events.unwrap_or(from.is_none()) {
             (
@@ -85,7 +86,10 @@ impl<K: Served> Watch<K> {
                     let change = change.ok_or_else(expired)?;
                     *cursor = change.revision;
                     if let Some((kind, object)) = self.selected(change)
-                        && self.access.sees(object.site(), object.scope()).await?
+                        && self
+                            .access
+                            .sees(object.site(), object.namespace_or_empty())
+                            .await?
                     {
                         return Ok(event(kind, &self.format.one(&*object)));
                     }

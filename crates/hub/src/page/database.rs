@@ -10,7 +10,6 @@ use backlot_api::fleet::{Address, FleetDatabase};
 use backlot_api::{Backup, Database, DatabaseStatus, labels};
 use backlot_core::fleet::columns::{age, or_dash};
 use backlot_core::fleet::summary;
-use backlot_core::names::is_dns_label;
 use backlot_core::quantity::{about, show_bytes};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::item::Item;
@@ -22,7 +21,7 @@ use kube::{Api, Client, ResourceExt as _};
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::fields::{Typed, plain};
+use super::fields::{FormValues, plain};
 use super::layout::{Page, alerts, badge, path, table};
 use super::session::Person;
 use crate::failure::Failure;
@@ -32,27 +31,8 @@ pub(super) const WRITER: &str = "backlot-page";
 /// Backups and events that are shown.
 const NEWEST: usize = 20;
 
-/// The way to a Database's site, for a person who may do this to it.
-pub(super) async fn site(
-    person: &Person,
-    verb: &'static str,
-    at: &Address,
-) -> Result<Client, Failure> {
-    // They become parts of a path at the site.
-    if let Some(name) = [&at.site, &at.namespace, &at.name]
-        .into_iter()
-        .find(|it| !is_dns_label(it))
-    {
-        return Err(Failure::bad_request(format!(
-            "`{name}` is no name: use a-z, 0-9 and -"
-        )));
-    }
-    person.access.require(verb, at).await?;
-    person.hub.view.client(&at.site)
-}
-
 pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let client = match site(&person, "get", &at).await {
+    let client = match person.authorized_client("get", &at).await {
         Err(failure) if failure.code == StatusCode::SERVICE_UNAVAILABLE => {
             let key = Key {
                 namespace: at.namespace.clone(),
@@ -72,14 +52,10 @@ pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page
         backups(&client, &at),
         history(&client, &at)
     );
-    let (database, may_edit) = (
-        database?,
-        person.access.require("update", &at).await.is_ok(),
-    );
-    let (entry, status) = (
-        summary::of(&at.site, &database),
-        database.status.unwrap_or_default(),
-    );
+    let database = database?;
+    let may_edit = person.access.require("update", &at).await.is_ok();
+    let entry = summary::of(&at.site, &database);
+    let status = database.status.unwrap_or_default();
     let unread = |failure: Failure| alerts([failure.message]);
     let content = html! {
         (facts(&entry))
@@ -96,10 +72,14 @@ pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page
 pub(super) async fn approve(
     person: Person,
     Path(at): Path<Address>,
-    Form(typed): Form<Typed>,
+    Form(typed): Form<FormValues>,
 ) -> Result<Redirect, Failure> {
-    let api = Api::<Database>::namespaced(site(&person, "update", &at).await?, &at.namespace);
-    let (hash, user) = (typed.get("hash"), person.access.name());
+    let api = Api::<Database>::namespaced(
+        person.authorized_client("update", &at).await?,
+        &at.namespace,
+    );
+    let hash = typed.get("hash");
+    let user = person.access.name();
     if api
         .get(&at.name)
         .await?
@@ -121,7 +101,8 @@ pub(super) async fn approve(
 }
 
 fn facts(entry: &FleetDatabase) -> Markup {
-    let (state, now) = (entry.state(), Timestamp::now());
+    let state = entry.state();
+    let now = Timestamp::now();
     let ago = |time: Option<_>| {
         time.map_or("never".to_owned(), |it| {
             format!("{} ago", age(Some(it), now))
@@ -239,18 +220,17 @@ async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
                     .map(|it| format!("{}: {}", it.status, it.message)),
             )
         };
-        let size = or_dash(status.taken.as_ref().map(|it| about(it.bytes)));
+
         [
             backup.name_any(),
             age(backup.creation_timestamp().as_ref(), Timestamp::now()),
-            size,
             says("Complete"),
             says("Verified"),
         ]
     });
     Ok(table(
         "Backups",
-        ["Backup", "Age", "Size", "Complete", "Verified"],
+        ["Backup", "Age", "Complete", "Verified"],
         rows,
     ))
 }

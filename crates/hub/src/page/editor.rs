@@ -6,7 +6,7 @@ use axum::Form;
 use axum::extract::{Path, Query};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use backlot_api::fleet::Address;
-use backlot_api::{Database, DatabaseClass, DatabaseImage, labels};
+use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::image_name_of;
 use backlot_core::fleet::summary::class_version;
 use backlot_core::names::is_dns_label;
@@ -20,14 +20,14 @@ use kube::{Api, Client, ResourceExt as _};
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::database::{WRITER, site};
-use super::fields::{Field, Kind, Typed, fieldset, plain};
+use super::database::WRITER;
+use super::fields::{Field, FormValues, Kind, fieldset, plain};
 use super::layout::{Page, alerts, named_table, path, table};
 use super::session::Person;
 use crate::failure::Failure;
 
 /// Asks where a new Database is to be, then offers that site's classes.
-pub(super) async fn choose(person: Person, Query(typed): Query<Typed>) -> Page {
+pub(super) async fn choose(person: Person, Query(typed): Query<FormValues>) -> Page {
     let fields = [
         ("site", "Site"),
         ("namespace", "Namespace"),
@@ -58,11 +58,12 @@ pub(super) async fn choose(person: Person, Query(typed): Query<Typed>) -> Page {
 }
 
 async fn classes(person: &Person, at: &Address) -> Result<Markup, Failure> {
-    let all = Api::<DatabaseClass>::all(site(person, "create", at).await?)
+    let all = Api::<DatabaseClass>::all(person.authorized_client("create", at).await?)
         .list(&ListParams::default())
         .await?;
     let rows = all.into_iter().map(|class| {
-        let (name, status) = (class.name_any(), class.status.unwrap_or_default());
+        let name = class.name_any();
+        let status = class.status.unwrap_or_default();
         let link = html! { a href={ (path(at)) "/edit?new=" (name) } { (name) } };
         (
             link,
@@ -81,7 +82,7 @@ async fn classes(person: &Person, at: &Address) -> Result<Markup, Failure> {
 pub(super) async fn open(
     person: Person,
     Path(at): Path<Address>,
-    Query(query): Query<Typed>,
+    Query(query): Query<FormValues>,
 ) -> Result<Page, Failure> {
     let editor = Editor::load(person, at, query.given("new")).await?;
     Ok(editor.page(&html! {}, &editor.shown()))
@@ -91,8 +92,8 @@ pub(super) async fn open(
 pub(super) async fn submit(
     person: Person,
     Path(at): Path<Address>,
-    Query(query): Query<Typed>,
-    Form(mut typed): Form<Typed>,
+    Query(query): Query<FormValues>,
+    Form(mut typed): Form<FormValues>,
 ) -> Result<Response, Failure> {
     let editor = Editor::load(person, at, query.given("new")).await?;
     if typed.get("spec") != editor.spec_id() {
@@ -107,7 +108,7 @@ pub(super) async fn submit(
     let outcome = async {
         let report = plan(
             &editor.client,
-            editor.write(&typed, true).await?,
+            editor.write(&typed, Write::DryRun).await?,
             vec![],
             Inspections::new(),
         )
@@ -124,12 +125,17 @@ pub(super) async fn submit(
                 .page(&show_plan(&report, &typed), &typed)
                 .into_response());
         }
-        editor.write(&typed, false).await?;
+        editor.write(&typed, Write::ForReal).await?;
         tracing::info!(user = editor.person.access.name(), database = %editor.at, "applied");
         Ok(Redirect::to(&path(&editor.at)).into_response())
     };
     let again = |it: Failure| (it.code, editor.page(&alerts([it.message]), &typed)).into_response();
     Ok(Box::pin(outcome).await.unwrap_or_else(again))
+}
+
+enum Write {
+    DryRun,
+    ForReal,
 }
 
 struct Editor {
@@ -149,17 +155,17 @@ impl Editor {
         at: Address,
         new_of_class: Option<String>,
     ) -> Result<Self, Failure> {
-        let client = site(
-            &person,
-            if new_of_class.is_some() {
-                "create"
-            } else {
-                "update"
-            },
-            &at,
-        )
-        .await?;
-        let (name, present) = if let Some(class) = new_of_class {
+        let client = person
+            .authorized_client(
+                if new_of_class.is_some() {
+                    "create"
+                } else {
+                    "update"
+                },
+                &at,
+            )
+            .await?;
+        let (class_name, present) = if let Some(class) = new_of_class {
             (class, None)
         } else {
             let present = Api::<Database>::namespaced(client.clone(), &at.namespace)
@@ -167,34 +173,8 @@ impl Editor {
                 .await?;
             (present.spec.class.clone(), Some(Box::new(present)))
         };
-        if !name.split('.').all(is_dns_label) {
-            return Err(Failure::bad_request(format!(
-                "`{name}` is no name of a class"
-            )));
-        }
-        let class = Api::<DatabaseClass>::all(client.clone()).get(&name).await?;
-        let image_of = |version: &str| {
-            image_name_of(
-                class
-                    .status
-                    .as_ref()?
-                    .versions
-                    .iter()
-                    .find(|it| it.version == version)?,
-            )
-        };
-        let own = present
-            .as_deref()
-            .and_then(class_version)
-            .and_then(image_of);
-        let image = own.or_else(|| image_of(&class.spec.default_version()?.version));
-        let image = image
-            .ok_or_else(|| Failure::bad_request(format!("the class {name} has no usable image")))?;
-        let manifest = Api::<DatabaseImage>::all(client.clone())
-            .get(&image)
-            .await?
-            .spec
-            .manifest;
+        let (class, manifest) =
+            class_with_manifest(&client, &class_name, present.as_deref()).await?;
         let settings = manifest
             .config
             .iter()
@@ -204,7 +184,7 @@ impl Editor {
             person,
             at,
             client,
-            class: name,
+            class: class_name,
             present,
             sizes: sizes(&class, &manifest),
             settings,
@@ -223,14 +203,15 @@ impl Editor {
         self.present.as_deref().map(id).unwrap_or_default()
     }
 
-    fn shown(&self) -> Typed {
-        Typed::of(
+    fn shown(&self) -> FormValues {
+        FormValues::of(
             self.sizes.iter().chain(&self.settings),
             &json!(self.present),
         )
     }
 
-    async fn write(&self, typed: &Typed, dry_run: bool) -> Result<Database, Failure> {
+    async fn write(&self, typed: &FormValues, how: Write) -> Result<Database, Failure> {
+        let dry_run = matches!(how, Write::DryRun);
         let api = Api::<Database>::namespaced(self.client.clone(), &self.at.namespace);
         let mut object = typed.patch(self.sizes.iter().chain(&self.settings), &self.shown())?;
         object["metadata"] = json!({"name": self.at.name, "annotations": {labels::EDITED_BY: self.person.access.name()}});
@@ -258,7 +239,7 @@ impl Editor {
             .await?)
     }
 
-    fn page(&self, above: &Markup, typed: &Typed) -> Page {
+    fn page(&self, above: &Markup, typed: &FormValues) -> Page {
         let content = html! {
             (above)
             form method="post" {
@@ -277,7 +258,41 @@ impl Editor {
     }
 }
 
-fn show_plan(report: &Report, typed: &Typed) -> Markup {
+/// The manifest is that of the version which a Database has, or of the default.
+async fn class_with_manifest(
+    client: &Client,
+    name: &str,
+    present: Option<&Database>,
+) -> Result<(DatabaseClass, Shared<Manifest>), Failure> {
+    if !name.split('.').all(is_dns_label) {
+        return Err(Failure::bad_request(format!(
+            "`{name}` is no name of a class"
+        )));
+    }
+    let class = Api::<DatabaseClass>::all(client.clone()).get(name).await?;
+    let image_of = |version: &str| {
+        image_name_of(
+            class
+                .status
+                .as_ref()?
+                .versions
+                .iter()
+                .find(|it| it.version == version)?,
+        )
+    };
+    let own = present.and_then(class_version).and_then(image_of);
+    let image = own.or_else(|| image_of(&class.spec.default_version()?.version));
+    let image = image
+        .ok_or_else(|| Failure::bad_request(format!("the class {name} has no usable image")))?;
+    let manifest = Api::<DatabaseImage>::all(client.clone())
+        .get(&image)
+        .await?
+        .spec
+        .manifest;
+    Ok((class, manifest))
+}
+
+fn show_plan(report: &Report, typed: &FormValues) -> Markup {
     let steps = report.steps();
     html! {
         form.plan method="post" aria-label="Plan" {
@@ -324,19 +339,19 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
         Field::new(
             "/spec/resources/memory",
             "Memory",
-            Kind::Text,
+            Kind::Quantity,
             &memory.unwrap_or_default(),
         ),
         Field::new(
             "/spec/resources/cpu",
             "CPU",
-            Kind::Text,
+            Kind::Quantity,
             "Of each member, e.g. 500m",
         ),
         Field::new(
             "/spec/storage/size",
             "Storage",
-            Kind::Text,
+            Kind::Quantity,
             "Of each volume, e.g. 20Gi",
         ),
     ]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_core::quantity;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,9 +13,9 @@ use crate::failure::Failure;
 /// What a person has typed, by field.
 #[derive(Clone, Default, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Typed(pub BTreeMap<String, String>);
+pub(super) struct FormValues(pub BTreeMap<String, String>);
 
-impl Typed {
+impl FormValues {
     /// What fields show for an object.
     pub fn of<'a>(fields: impl IntoIterator<Item = &'a Field>, object: &Value) -> Self {
         let shown = |it: &Field| Some((it.name.clone(), plain(object.pointer(&it.name)?)));
@@ -64,6 +65,8 @@ pub(super) struct Field {
 pub(super) enum Kind {
     Text,
     Number,
+    /// As Kubernetes writes them.
+    Quantity,
     /// One of these, or nothing.
     Choice(Vec<String>),
     /// Words, with commas between.
@@ -83,8 +86,9 @@ impl Field {
         }
     }
 
-    pub fn show(&self, typed: &Typed) -> Markup {
-        let (name, value) = (&self.name, typed.get(&self.name));
+    pub fn show(&self, typed: &FormValues) -> Markup {
+        let name = &self.name;
+        let value = typed.get(&self.name);
         let hint = (!self.hint.is_empty()).then(|| format!("{name}-hint"));
         html! {
             .field {
@@ -98,7 +102,7 @@ impl Field {
                     Kind::Pairs => textarea id=(name) name=(name) aria-describedby=[&hint] spellcheck="false" { (value) },
                     Kind::Flag => input id=(name) name=(name) type="checkbox" checked[!value.is_empty()] aria-describedby=[&hint];,
                     Kind::Number => input id=(name) name=(name) value=(value) inputmode="numeric" aria-describedby=[&hint];,
-                    Kind::Text | Kind::List => input id=(name) name=(name) value=(value) autocapitalize="none" aria-describedby=[&hint];,
+                    Kind::Text | Kind::Quantity | Kind::List => input id=(name) name=(name) value=(value) autocapitalize="none" aria-describedby=[&hint];,
                 }
                 @if let Some(id) = &hint { small id=(id) { (self.hint) } }
             }
@@ -109,7 +113,10 @@ impl Field {
         let wrong = |what| Failure::bad_request(format!("{}: `{text}` is not {what}", self.label));
         Ok(match self.kind {
             _ if text.is_empty() => Value::Null,
-            Kind::Text | Kind::Choice(_) => json!(text),
+            Kind::Quantity if quantity::millis(&text.into()).is_none() => {
+                return Err(wrong("a quantity; use e.g. 500m, 2 or 4Gi"));
+            }
+            Kind::Text | Kind::Quantity | Kind::Choice(_) => json!(text),
             Kind::Flag => json!(true),
             Kind::Number => json!(text.parse::<u32>().map_err(|_| wrong("a whole number"))?),
             Kind::List => text.split(',').map(str::trim).collect(),
@@ -127,7 +134,7 @@ impl Field {
     }
 }
 
-pub(super) fn fieldset(legend: &str, fields: &[Field], typed: &Typed) -> Markup {
+pub(super) fn fieldset(legend: &str, fields: &[Field], typed: &FormValues) -> Markup {
     html! { @if !fields.is_empty() { fieldset { legend { (legend) } @for it in fields { (it.show(typed)) } } } }
 }
 

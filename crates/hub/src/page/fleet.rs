@@ -11,7 +11,7 @@ use backlot_core::fleet::{columns, usage};
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use super::fields::{Field, Kind, Typed};
+use super::fields::{Field, FormValues, Kind};
 use super::layout::{Page, alerts, badge, link, named_table, table};
 use super::session::Person;
 use crate::failure::Failure;
@@ -25,8 +25,12 @@ const FLAGS: [(&str, &str, Filter); 4] = [
     ("one-zone", "In one zone", Filter::OneZone),
 ];
 
-pub(super) async fn databases(person: Person, Query(typed): Query<Typed>) -> Result<Page, Failure> {
-    let (filters, now) = (filters(&typed)?, Timestamp::now());
+pub(super) async fn databases(
+    person: Person,
+    Query(typed): Query<FormValues>,
+) -> Result<Page, Failure> {
+    let filters = filters(&typed)?;
+    let now = Timestamp::now();
     let (mut all, warnings) = listed(&person).await?;
     let sites = person.access.visible(person.hub.view.sites.all()).await?;
     all.sort_by_cached_key(|it| (it.state().health, it.address()));
@@ -55,7 +59,10 @@ pub(super) async fn databases(person: Person, Query(typed): Query<Typed>) -> Res
     Ok(person.page("Fleet", &content))
 }
 
-pub(super) async fn usage(person: Person, Query(typed): Query<Typed>) -> Result<Page, Failure> {
+pub(super) async fn usage(
+    person: Person,
+    Query(typed): Query<FormValues>,
+) -> Result<Page, Failure> {
     let ((databases, warnings), now) = (listed(&person).await?, Timestamp::now());
     let all = person.access.listable(person.hub.view.usages.all()).await?;
     let known: BTreeSet<_> = all.iter().map(|it| Reverse(&it.spec.month)).collect();
@@ -67,7 +74,7 @@ pub(super) async fn usage(person: Person, Query(typed): Query<Typed>) -> Result<
         (alerts(warnings))
         (table("Reserved now", columns::FOOTPRINT, columns::footprints(databases.iter().map(|it| &**it))))
         @for month in shown {
-            @let rows = all.iter().filter(|it| it.spec.month == month).map(|it| (format!("{}/{}", it.site(), it.scope()), columns::usage(it)));
+            @let rows = all.iter().filter(|it| it.spec.month == month).map(|it| (format!("{}/{}", it.site(), it.namespace_or_empty()), columns::usage(it)));
             (named_table(&format!("Reserved in {month}"), "Site and namespace", &columns::USAGE, rows))
         }
         p.counts { @for Reverse(month) in known { a href={ "/usage?month=" (month) } { (month) } } }
@@ -77,22 +84,23 @@ pub(super) async fn usage(person: Person, Query(typed): Query<Typed>) -> Result<
 
 /// What a person may see, and must be told of sites.
 async fn listed(person: &Person) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>), Failure> {
-    let (view, access) = (&person.hub.view, &person.access);
+    let view = &person.hub.view;
+    let access = &person.access;
     let all = access.listable(view.databases.all()).await?;
     // Usage outlives the hub's process, so it knows who has Databases at a site that has not answered since.
     let mut usages = view.usages.all();
-    usages.retain(|it| view.client(it.site()).is_err());
+    usages.retain(|it| !view.is_connected(it.site()));
     let namespaces = all
         .iter()
-        .map(|it| it.scope())
-        .chain(usages.iter().map(|it| it.scope()))
+        .map(|it| it.namespace_or_empty())
+        .chain(usages.iter().map(|it| it.namespace_or_empty()))
         .chain([""])
         .collect();
     let warnings = access.warnings(view, &namespaces).await?;
     Ok((all, warnings))
 }
 
-fn filters(typed: &Typed) -> Result<Vec<Filter>, Failure> {
+fn filters(typed: &FormValues) -> Result<Vec<Filter>, Failure> {
     let below = typed
         .given("below")
         .map(|it| it.parse())
@@ -109,7 +117,7 @@ fn filters(typed: &Typed) -> Result<Vec<Filter>, Failure> {
     Ok(named.into_iter().chain(flags).flatten().collect())
 }
 
-fn question(all: &[Arc<FleetDatabase>], typed: &Typed) -> Markup {
+fn question(all: &[Arc<FleetDatabase>], typed: &FormValues) -> Markup {
     let choice = |of: fn(&FleetDatabase) -> &str| {
         let values: BTreeSet<_> = all.iter().map(|it| of(it)).collect();
         Kind::Choice(values.into_iter().map(str::to_owned).collect())
@@ -117,7 +125,11 @@ fn question(all: &[Arc<FleetDatabase>], typed: &Typed) -> Markup {
     let fields = [
         ("name", "Name", Kind::Text),
         ("site", "Site", choice(|it| it.site())),
-        ("namespace", "Namespace", choice(|it| it.scope())),
+        (
+            "namespace",
+            "Namespace",
+            choice(|it| it.namespace_or_empty()),
+        ),
         ("class", "Class", choice(|it| &it.spec.class)),
         ("below", "Version below", Kind::Text),
     ];

@@ -6,7 +6,7 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use backlot_api::Rollout;
-use backlot_api::rollout::Phase;
+use backlot_api::rollout::{Canaries, DEFAULT_SOAK, Limits, Phase};
 use backlot_core::fleet::columns::{self, age};
 use backlot_core::fleet::rollout::{Order, is_over};
 use backlot_core::names::is_dns_label;
@@ -16,7 +16,7 @@ use kube::{Api, ResourceExt as _};
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::fields::{Field, Kind, Typed, fieldset};
+use super::fields::{Field, FormValues, Kind, fieldset};
 use super::layout::{Page, alerts, link, named_table};
 use super::session::Person;
 use crate::failure::Failure;
@@ -25,11 +25,9 @@ pub(super) async fn list(person: Person) -> Result<Page, Failure> {
     let mut all = api(&person).list(&ListParams::default()).await?.items;
     all.sort_by_key(|it| Reverse(it.creation_timestamp()));
     let rows = all.into_iter().map(|it| {
-        let (name, change, age) = (
-            it.name_any(),
-            change(&it),
-            age(it.creation_timestamp().as_ref(), Timestamp::now()),
-        );
+        let name = it.name_any();
+        let change = change(&it);
+        let age = age(it.creation_timestamp().as_ref(), Timestamp::now());
         let status = it.status.unwrap_or_default();
         (
             html! { a href={ "/rollouts/" (name) } { (name) } },
@@ -65,7 +63,11 @@ pub(super) async fn order(
     Path(name): Path<String>,
     Form(order): Form<Order>,
 ) -> Result<Redirect, Failure> {
-    let patch = Patch::Merge(order.patch(&get(&person, &name).await?));
+    let rollout = get(&person, &name).await?;
+    if let Some(why) = order.objection(&rollout) {
+        return Err(Failure::bad_request(why));
+    }
+    let patch = Patch::Merge(order.patch(&rollout));
     api(&person)
         .patch(&name, &PatchParams::default(), &patch)
         .await?;
@@ -73,16 +75,19 @@ pub(super) async fn order(
 }
 
 pub(super) async fn form(person: Person) -> Page {
-    form_with(&person, None, &Typed::default())
+    form_with(&person, None, &FormValues::default())
 }
 
 /// It is made paused, so that the person sees whom it has chosen before anything is edited.
-pub(super) async fn create(person: Person, Form(typed): Form<Typed>) -> Response {
+pub(super) async fn create(person: Person, Form(typed): Form<FormValues>) -> Response {
     let made = async {
         let mut object = json!({"metadata": {}, "spec": {"paused": true, "selector": {"class": ""}, "change": {}}});
         json_patch::merge(
             &mut object,
-            &typed.patch(fields().iter().flat_map(|(_, it)| it), &Typed::default())?,
+            &typed.patch(
+                fields().iter().flat_map(|(_, it)| it),
+                &FormValues::default(),
+            )?,
         );
         let new = serde_json::from_value(object)
             .map_err(|error| Failure::bad_request(error.to_string()))?;
@@ -133,14 +138,15 @@ fn change(rollout: &Rollout) -> String {
 }
 
 fn orders(rollout: &Rollout) -> Markup {
-    let (spec, is_open) = (&rollout.spec, !is_over(rollout));
+    let spec = &rollout.spec;
+    let is_open = !is_over(rollout);
     let mut targets = rollout.status.iter().flat_map(|it| &it.targets);
     let buttons = [
         ("pause", "Pause", !spec.paused),
         ("resume", "Resume", spec.paused),
         (
-            "resume",
-            "Go on after the canaries",
+            "promote",
+            "Promote",
             !spec.paused && spec.canaries.pause_after,
         ),
         (
@@ -163,14 +169,14 @@ fn orders(rollout: &Rollout) -> Markup {
         @if is_open {
             details {
                 summary { "Skip something" }
-                form.narrow method="post" { (place.show(&Typed::default())) button name="order" value="skip" { "Skip" } }
+                form.narrow method="post" { (place.show(&FormValues::default())) button name="order" value="skip" { "Skip" } }
             }
         }
         @if !spec.rollback {
             details {
                 summary { "Roll back" }
                 form method="post" {
-                    p { "Every database that was changed gets back what it had, at once and within the limits. This Rollout cannot go forward again." }
+                    p { "Every database that was changed and is not skipped gets back what it had, at once and within the limits. This Rollout cannot go forward again." }
                     button name="order" value="rollback" { "Roll all back" }
                 }
             }
@@ -178,7 +184,7 @@ fn orders(rollout: &Rollout) -> Markup {
     }
 }
 
-fn form_with(person: &Person, problem: Option<&str>, typed: &Typed) -> Page {
+fn form_with(person: &Person, problem: Option<&str>, typed: &FormValues) -> Page {
     let content = html! {
         (alerts(problem))
         form method="post" {
@@ -197,6 +203,7 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
         "With commas; all when empty",
         "Lines of key=value",
     );
+    let usual = |value: &dyn std::fmt::Display| format!("{value} when empty");
     let what = vec![
         field("/metadata/name", "Name", Text, "Of the rollout"),
         field("/spec/change/version", "Version", Text, "Of the class"),
@@ -211,13 +218,18 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
         field("/spec/selector/matchLabels", "Labels", Pairs, pairs),
     ];
     let pace = vec![
-        field("/spec/canaries/count", "Canaries", Number, "1 when empty"),
-        field("/spec/soak", "Soak", Text, "5m when empty"),
+        field(
+            "/spec/canaries/count",
+            "Canaries",
+            Number,
+            &usual(&Canaries::default().count),
+        ),
+        field("/spec/soak", "Soak", Text, &usual(&DEFAULT_SOAK)),
         field(
             "/spec/maxConcurrent/total",
             "At once",
             Number,
-            "10 when empty",
+            &usual(&Limits::default().total),
         ),
         field("/spec/maxConcurrent/perSite", "Per site", Number, ""),
         field("/spec/maxConcurrent/perZone", "Per zone", Number, ""),

@@ -9,6 +9,8 @@ use std::time::Duration;
 use axum::Form;
 use axum::extract::{FromRequestParts, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use backlot_api::fleet::Address;
+use backlot_core::names::is_dns_label;
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -58,6 +60,25 @@ pub(super) struct Person {
 }
 
 impl Person {
+    /// The way to a Database's site, for a person who may do this to it.
+    pub async fn authorized_client(
+        &self,
+        verb: &'static str,
+        at: &Address,
+    ) -> Result<Client, Failure> {
+        // They become parts of a path at the site.
+        if let Some(name) = [&at.site, &at.namespace, &at.name]
+            .into_iter()
+            .find(|it| !is_dns_label(it))
+        {
+            return Err(Failure::bad_request(format!(
+                "`{name}` is no name: use a-z, 0-9 and -"
+            )));
+        }
+        self.access.require(verb, at).await?;
+        self.hub.view.client(&at.site)
+    }
+
     pub fn page(&self, title: &str, content: &Markup) -> Page {
         let account = html! {
             form.account method="post" action="/sign-out" {
@@ -82,9 +103,8 @@ impl FromRequestParts<Arc<Sessions>> for Person {
                 .await
                 .map_err(Failure::into_response);
         }
-        let (id, to_form) = (session_id(&parts.headers), || {
-            Redirect::to("/sign-in").into_response()
-        });
+        let id = session_id(&parts.headers);
+        let to_form = || Redirect::to("/sign-in").into_response();
         let kept = sessions
             .open()
             .iter()
@@ -121,10 +141,8 @@ impl Sessions {
             let anonymous = anonymous.clone();
             async move { anonymous.send(request).await }
         });
-        let (client, _turn) = (
-            Client::new(service, "default"),
-            self.reviews.acquire().await,
-        );
+        let client = Client::new(service, "default");
+        let _turn = self.reviews.acquire().await;
         let user = match Api::all(client.clone())
             .create(&PostParams::default(), &SelfSubjectReview::default())
             .await
@@ -138,7 +156,7 @@ impl Sessions {
                 .flatten()
                 .any(|group| group == "system:authenticated")
         });
-        let access = Access::new(&self.hub.client, user.ok_or_else(unknown_token)?);
+        let access = Access::new(&self.hub, user.ok_or_else(unknown_token)?)?;
         Ok(Person {
             hub: Arc::clone(&self.hub),
             access,
@@ -156,7 +174,8 @@ impl Sessions {
             .access
             .name()
             .to_owned();
-        let (id, mut open) = (rand::random(), self.open());
+        let id = rand::random();
+        let mut open = self.open();
         let own: Vec<_> = (0..open.len())
             .filter(|at| open[*at].user == user)
             .collect();

@@ -1,7 +1,7 @@
 //! Keeps the Databases of one site in the view: one watch, and a small request now and then, since a watch that is cut off
 //! looks like one without news.
 //!
-//! Invariant: what a site can make the hub hold is bounded, in the size of each answer and in the sum of its entries.
+//! Invariant: the bytes of each answer are bounded, and those of an entry, a namespace's entries and the site's.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,6 +33,9 @@ const PAGE: u32 = 10;
 const LONGEST_ANSWER_BYTES: usize = 16 << 20;
 /// Entries of one site as JSON: about 10,000 usual ones.
 const SITE_BYTES: usize = 20 << 20;
+const NAMESPACE_BYTES: usize = 4 << 20;
+const ENTRY_BYTES: usize = 16 << 10;
+const OUTLINE_BYTES: usize = 1 << 10;
 
 pub(super) async fn follow(
     hub: &Hub,
@@ -48,10 +51,8 @@ pub(super) async fn follow(
 }
 
 async fn heartbeats(client: &Client) -> Result<Infallible> {
-    let (classes, one) = (
-        Api::<DatabaseClass>::all(client.clone()),
-        ListParams::default().limit(1),
-    );
+    let classes = Api::<DatabaseClass>::all(client.clone());
+    let one = ListParams::default().limit(1);
     loop {
         timeout(HEARTBEAT_DEADLINE, classes.list_metadata(&one))
             .await
@@ -69,7 +70,9 @@ async fn watch(
 ) -> Result<Infallible> {
     let config = Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
     let mut events = watcher(Api::<Item<Database>>::all(client.clone()), config).boxed();
-    let (view, mut budget, mut arriving) = (&hub.view, Budget::default(), BTreeMap::new());
+    let view = &hub.view;
+    let mut budget = Budget::default();
+    let mut arriving = BTreeMap::new();
     loop {
         match events
             .next()
@@ -127,35 +130,50 @@ fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
     ))
 }
 
+/// Bytes of a site's entries as JSON.
 #[derive(Default)]
 struct Budget {
     sizes: BTreeMap<Key, usize>,
+    namespaces: BTreeMap<String, usize>,
     sum: usize,
 }
 
 impl Budget {
-    fn admit(&mut self, entry: FleetDatabase) -> Result<FleetDatabase> {
-        let (key, size) = (Key::of(&entry), serde_json::to_vec(&entry)?.len().max(2048));
+    /// The entry, or its outline if it or its namespace takes too much.
+    fn admit(&mut self, mut entry: FleetDatabase) -> Result<FleetDatabase> {
+        let key = Key::of(&entry);
         self.release(&key);
+        let namespace = self.namespaces.entry(key.namespace.clone()).or_default();
+        let mut size = serde_json::to_vec(&entry)?.len().max(OUTLINE_BYTES);
+        if size > ENTRY_BYTES || *namespace + size > NAMESPACE_BYTES {
+            (entry, size) = (summary::outline(entry), OUTLINE_BYTES);
+        }
+        *namespace += size;
         self.sum += size;
         self.sizes.insert(key, size);
-        if self.sum > SITE_BYTES {
+        if self.sum > SITE_BYTES
+            && let Some((largest, _)) = self.namespaces.iter().max_by_key(|(_, bytes)| **bytes)
+        {
             bail!(
-                "its Databases are more than the hub keeps of one site; see the namespace {}",
-                Key::of(&entry).namespace
+                "it has more Databases than the hub keeps of one site, most of them in {largest}"
             );
         }
         Ok(entry)
     }
 
     fn release(&mut self, key: &Key) {
-        self.sum -= self.sizes.remove(key).unwrap_or(0);
+        let size = self.sizes.remove(key).unwrap_or(0);
+        self.sum -= size;
+        let left = self.namespaces.remove(&key.namespace).unwrap_or(0) - size;
+        self.namespaces
+            .extend((left > 0).then(|| (key.namespace.clone(), left)));
     }
 }
 
 /// The same client; its requests are counted, and an answer or a line of a watch that is too long is an error.
 fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
-    let (requests, site) = (hub.metrics.requests.clone(), site.to_owned());
+    let requests = hub.metrics.requests.clone();
+    let site = site.to_owned();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         requests
             .get_or_create(&vec![
@@ -165,7 +183,8 @@ fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
             .inc();
         let client = client.clone();
         async move {
-            let (is_watch, mut bytes) = (is_watch(&request), 0);
+            let is_watch = is_watch(&request);
+            let mut bytes = 0;
             let (head, body) = client.send(request).await?.into_parts();
             let has_lines = is_watch && head.status.is_success();
             let frames = BodyStream::new(body).map(move |frame| {

@@ -101,12 +101,13 @@ impl Inventory {
             .flat_map(|it| it.all())
             .map(|it| of_profile(&it));
         let mut sites = BTreeMap::new();
-        for (name, mut way) in secrets.chain(profiles).chain(local) {
+        // The most trusted source first: who writes ClusterProfiles takes no other site away.
+        for (name, mut way) in local.into_iter().chain(secrets).chain(profiles) {
             if sites.contains_key(&name) {
-                way = way.invalid(
-                    "two sites have this name; remove one of their Secrets or ClusterProfiles",
-                );
-            } else if !is_dns_label(&name) {
+                tracing::warn!(site = name, source = ?way.source(), "a second site of this name is ignored");
+                continue;
+            }
+            if !is_dns_label(&name) {
                 way = way.invalid("a site's name has up to 63 of a-z, 0-9 and -");
             }
             sites.insert(name, way);
@@ -120,7 +121,8 @@ async fn listed<K>(api: Api<Item<K>>, config: Config, news: &Arc<Notify>) -> Arc
 where
     K: Resource + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    let (cache, news) = (Cache::new(Rules::whole(Grouping::Own)), Arc::clone(news));
+    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let news = Arc::clone(news);
     tokio::spawn(cache::keep(
         api,
         String::new(),

@@ -45,7 +45,8 @@ pub async fn start(hub: &Arc<Hub>, settings: Settings) -> Router {
         settings,
         tunnels: Arc::default(),
     });
-    let (app, mut tasks) = (tunnel::app(Arc::clone(&sites.tunnels)), Tasks::new());
+    let app = tunnel::app(Arc::clone(&sites.tunnels));
+    let mut tasks = Tasks::new();
     sites.adjust(&mut tasks, inventory.sites()).await;
     tokio::spawn(async move {
         loop {
@@ -76,17 +77,17 @@ impl Sites {
                 self.hub.view.add_site(&site, way.source());
                 (
                     way.clone(),
-                    tokio::spawn(Arc::clone(self).engage(site, way)),
+                    tokio::spawn(Arc::clone(self).keep_connected(site, way)),
                 )
             });
         }
     }
 
-    async fn engage(self: Arc<Self>, site: String, way: Way) {
+    async fn keep_connected(self: Arc<Self>, site: String, way: Way) {
         let mut pause = Duration::ZERO;
         loop {
             let mut listed = None;
-            let Err(error) = Box::pin(self.attend(&site, &way, &mut listed)).await;
+            let Err(error) = Box::pin(self.connect_once(&site, &way, &mut listed)).await;
             if listed.is_some_and(|at| at.elapsed() >= STEADY) {
                 pause = Duration::ZERO;
                 continue;
@@ -108,7 +109,7 @@ impl Sites {
     }
 
     /// One connection, to its end; `listed` is when the site had listed its Databases.
-    async fn attend(
+    async fn connect_once(
         &self,
         site: &str,
         way: &Way,

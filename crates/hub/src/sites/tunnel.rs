@@ -67,7 +67,8 @@ impl Tunnels {
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection);
         let service = tower::service_fn(move |mut request: Request<Body>| {
-            let (mut sender, _lasts) = (sender.clone(), &driver);
+            let mut sender = sender.clone();
+            let _lasts = &driver;
             async move {
                 *request.uri_mut() = format!("https://site{}", request.uri()).parse()?;
                 Ok::<_, BoxError>(sender.send_request(request).await?)
@@ -183,7 +184,8 @@ pub async fn dial(hub: &Client, site: &str, own: &Client) -> Result<()> {
         }
         other => bail!("the hub answers {other}"),
     }
-    let (tunnel, own) = (hyper::upgrade::on(response).await?, own.clone());
+    let tunnel = hyper::upgrade::on(response).await?;
+    let own = own.clone();
     let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     server
         .timer(TokioTimer::new())

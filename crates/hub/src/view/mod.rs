@@ -80,9 +80,13 @@ impl View {
         self.clients().get(site).cloned().ok_or_else(away)
     }
 
+    pub(crate) fn is_connected(&self, site: &str) -> bool {
+        self.clients().contains_key(site)
+    }
+
     pub(crate) async fn all_connected(&self) {
         while let (revision, sites) = self.sites.list()
-            && sites.iter().any(|it| self.client(it.site()).is_err())
+            && sites.iter().any(|it| !self.is_connected(it.site()))
         {
             self.sites.after(revision).await;
         }
@@ -112,7 +116,8 @@ impl View {
 
     /// A site has listed all its Databases.
     pub(crate) fn connect(&self, site: &str, client: Client, databases: Vec<FleetDatabase>) {
-        let (mut clients, count) = (self.clients(), databases.len());
+        let mut clients = self.clients();
+        let count = databases.len();
         self.databases
             .replace(site, databases.into_iter().map(|it| self.dated(it)));
         let is_back = clients.insert(site.to_owned(), client).is_none();
@@ -124,7 +129,8 @@ impl View {
 
     /// A site does not answer, and why.
     pub(crate) fn disconnect(&self, site: &str, why: &str) {
-        let (mut clients, now) = (self.clients(), now());
+        let mut clients = self.clients();
+        let now = now();
         let was_here = clients.remove(site).is_some();
         for database in self.databases.of_site(site).iter().filter(|_| was_here) {
             self.databases.put(self.dated(summary::away(database, now)));

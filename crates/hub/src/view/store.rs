@@ -23,7 +23,7 @@ pub trait Entry:
     fn site(&self) -> &str;
 
     /// Its namespace; empty if it has none.
-    fn scope(&self) -> &str {
+    fn namespace_or_empty(&self) -> &str {
         self.meta().namespace.as_deref().unwrap_or_default()
     }
 }

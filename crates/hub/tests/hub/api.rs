@@ -190,3 +190,38 @@ async fn an_expired_watch_and_an_unreadable_database_disturb_nobody() {
         ["odd.east Unknown", "orders.east Ready"]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_person_cannot_take_all_watches() {
+    let world = World::new().await;
+    let watches =
+        (0..40).map(|_| get(&world, "shopper", "fleetdatabases?watch=1&timeoutSeconds=5"));
+    let another = async {
+        pass(1).await;
+        list(&world, "dba", "").await
+    };
+    let (watches, listed) = tokio::join!(futures::future::join_all(watches), another);
+    assert_eq!(watches.iter().filter(|it| it.status() == 429).count(), 8);
+    assert_eq!(
+        (listed.len(), list(&world, "shopper", "").await.len()),
+        (2, 1)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_large_databases_do_not_take_the_site_away() {
+    let world = World::new().await;
+    let labels: Value = (0..64)
+        .map(|it| (format!("{it:0250}/{it:040}"), format!("{it:063}")))
+        .collect();
+    for number in 0..950 {
+        let metadata =
+            json!({"namespace": "billing", "name": format!("a{number}"), "labels": labels});
+        world
+            .server
+            .plant::<Database>(json!({"metadata": metadata, "spec": {"class": "fake"}}));
+    }
+    pass(30).await;
+    assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);
+    assert_eq!(world.hub.view.databases.all().len(), 952);
+}

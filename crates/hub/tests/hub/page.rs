@@ -129,3 +129,21 @@ async fn an_edit_whose_reply_is_lost_is_made_once_and_has_only_the_forms_fields(
     );
     assert_eq!(orders.annotations()["backlot.dev/edited-by"], "dba");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_knows_what_others_take_of_the_quota() {
+    let world = World::new().await;
+    world.limit("shop", 4);
+    for (form, words) in [
+        ("/spec/members=3", "other Databases have 3"),
+        ("/spec/resources/memory=1GB", "is not a quantity"),
+        ("/spec/members=1", "Apply this plan"),
+    ] {
+        let request = by(
+            "dba",
+            post("/databases/east/shop/cart/edit?new=fake", "same-origin"),
+        );
+        let page = call(app(&world), request, form).await.into_body();
+        assert!(page.contains(words), "{page}");
+    }
+}

@@ -111,6 +111,7 @@ async fn a_site_that_is_set_up_wrongly_says_why_without_its_secrets_and_slows_no
         )
     };
     add_site(&world, "hangs", "kubeconfig", &plugin("sleep", "60"));
+    add_site(&world, "east", "kubeconfig", "a second of that name");
     for (key, value, words) in [
         ("kubeconfig", "users: canary".to_owned(), "cannot be read"),
         (

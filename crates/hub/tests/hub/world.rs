@@ -65,7 +65,7 @@ pub fn operate(server: &ApiServer) {
     for database in server.list::<Database>("") {
         let ready = json!({"type": "Ready", "status": "True", "reason": "Ready", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let status = json!({"observedGeneration": database.metadata.generation, "summary": "Ready <b>", "conditions": [ready],
-            "footprint": {"members": 3, "memoryBytes": 0, "storageBytes": 0}});
+            "footprint": {"members": 3, "memoryBytes": 3u64 << 30, "storageBytes": 3u64 << 30}});
         server
             .edit_status(
                 &database.namespace().unwrap(),
@@ -113,6 +113,11 @@ impl World {
             Fault::Hang,
         );
         pass(30).await;
+    }
+
+    pub fn limit(&self, namespace: &str, members: u32) {
+        let quota = json!({"metadata": {"namespace": namespace, "name": "team"}, "spec": {"members": members}});
+        self.server.plant::<backlot_api::DatabaseQuota>(quota);
     }
 
     pub fn orders(&self) -> Database {

@@ -172,3 +172,42 @@ async fn meters_are_written_when_a_footprint_changes_and_not_at_rest_or_by_silen
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn dry_runs_that_hang_hold_up_no_other_database_and_none_lists_a_namespace() {
+    let mut world = World::new().await;
+    for (namespace, name) in [("shop", "a"), ("shop", "b"), ("billing", "last")] {
+        let metadata = json!({"namespace": namespace, "name": name});
+        world
+            .server
+            .create::<Database>(&from(
+                json!({"metadata": metadata, "spec": {"class": "fake"}}),
+            ))
+            .unwrap();
+    }
+    world.limit("billing", 6);
+    world
+        .server
+        .delete::<Database>("billing", "ledger", None)
+        .unwrap();
+    operate(&world.server);
+    pass(1).await;
+    world.connection.inject(
+        When::Matching {
+            method: None,
+            path: "/shop/".into(),
+            times: u64::MAX,
+        },
+        Fault::Hang,
+    );
+    roll_out(&world, &json!({"config": {"greeting": "hi"}}));
+    run(&mut world).await;
+    assert_eq!(generations(&world), [2, 1, 1, 1]);
+    assert!(
+        world
+            .connection
+            .recorded()
+            .iter()
+            .all(|it| !it.path.ends_with("/billing/databases"))
+    );
+}

@@ -65,3 +65,17 @@ async fn a_lower_quota_takes_nothing_away_and_refuses_only_more() {
     assert!(world.condition("new", "Ready").2.starts_with("spec.class"));
     assert_eq!(world.server.list::<Pod>(NAMESPACE).len(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn members_count_until_they_have_left() {
+    let mut world = three(json!({})).await;
+    for (is_paused, members) in [(true, 3), (false, 1)] {
+        world.edit(|it| (it.spec.members, it.spec.paused) = (Some(1), is_paused));
+        world.steps(40).await;
+        let footprint = world.database().status.unwrap().footprint.unwrap();
+        assert_eq!(
+            (footprint.members, footprint.storage_bytes >> 30),
+            (members, members)
+        );
+    }
+}

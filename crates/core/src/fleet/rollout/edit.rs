@@ -55,14 +55,14 @@ impl Values {
 
     pub(super) fn are_in(&self, database: &FleetDatabase) -> bool {
         let spec = &database.spec;
-        (self.version.is_none() || self.version == spec.version)
+        (self.version.is_none() || self.version == spec.class_version)
             && self
                 .briefly()
                 .all(|(key, value)| spec.config.get(key) == value.as_ref())
     }
 
     /// What a Database has in their place.
-    pub fn replace_in(&self, database: &Database) -> Before {
+    pub fn current_in(&self, database: &Database) -> Before {
         let mut config = database.spec.config.clone();
         config.retain(|key, _| self.config.contains_key(key));
         let mut conditions = database.status.iter().flat_map(|it| &it.conditions);
@@ -74,6 +74,20 @@ impl Values {
                 .map(str::to_owned),
             config,
             protected: conditions.any(|it| it.type_ == "Protected" && it.status == "True"),
+        }
+    }
+
+    /// Where a spec has neither these values nor what it had, that is what a rollback leaves it with.
+    pub(super) fn keep_what_others_set(&self, before: &mut Before, present: &Before) {
+        if present.version != self.version {
+            before.version.clone_from(&present.version);
+        }
+        for (key, ours) in self.briefly() {
+            match present.config.get(key) {
+                Some(value) if Some(brief(value)) == ours => {}
+                Some(value) => drop(before.config.insert(key.clone(), value.clone())),
+                None => drop(before.config.remove(key)),
+            }
         }
     }
 
@@ -125,7 +139,8 @@ pub struct Edit {
 impl Edit {
     /// The merge patch that holds for this state of the Database only; `None` if its spec is not the one that was planned for.
     pub fn patch(&self, database: &Database) -> Option<Value> {
-        let (metadata, mut patch) = (&database.metadata, self.values.patch());
+        let metadata = &database.metadata;
+        let mut patch = self.values.patch();
         patch["metadata"] = json!({"resourceVersion": metadata.resource_version, "annotations": {labels::ROLLOUT: self.mark}});
         let is_planned = metadata.uid.as_ref() == Some(&self.target.uid)
             && metadata.generation == self.target.generation;

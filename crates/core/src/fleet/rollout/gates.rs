@@ -1,10 +1,10 @@
 //! What a Rollout waits for, as lists of checks. The reason that decides is the reason that is shown.
 
-use backlot_api::rollout::{Phase, RolloutStatus, Target};
+use backlot_api::rollout::{Hold, Phase, RolloutStatus, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::scene::Scene;
-use super::wave::canaries_missing;
+use super::wave::{canaries_missing, may_be_canary};
 use crate::reason::{Activity, counted, paused, stuck, working};
 
 type Gate = fn(&Scene<'_>, &RolloutStatus) -> Option<Activity>;
@@ -26,7 +26,12 @@ pub(super) fn against_wave(scene: &Scene<'_>, status: &RolloutStatus) -> Option<
 /// Why it is not complete although no wave has begun.
 pub(super) fn against_completion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     first(
-        &[some_are_left, site_is_awaited, nothing_is_selected],
+        &[
+            some_are_left,
+            some_are_unseen,
+            site_is_awaited,
+            nothing_is_selected,
+        ],
         scene,
         status,
     )
@@ -67,7 +72,10 @@ fn has_failed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     } else {
         "Roll back, retry, or skip it"
     };
-    Some(stuck("Halted", format!("{why}. {ways}")))
+    Some(stuck(
+        "Halted",
+        format!("{}. {ways}", why.trim_end_matches('.')),
+    ))
 }
 
 fn is_paused(scene: &Scene<'_>, _: &RolloutStatus) -> Option<Activity> {
@@ -89,8 +97,9 @@ fn window_is_closed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activit
 fn is_at_work(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let mut all = scene
         .in_phase(status, Phase::Updating)
-        .filter(|it| it.message.is_none());
-    let (one, more) = (&all.next()?.address, all.count());
+        .filter(|it| it.hold.is_none());
+    let one = &all.next()?.address;
+    let more = all.count();
     let more = if more > 0 {
         format!(" and {more} more")
     } else {
@@ -110,9 +119,9 @@ fn is_in_doubt(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let changed = scene
         .in_phase(status, Phase::Done)
         .chain(scene.in_phase(status, Phase::Updating));
-    let mut held = changed.filter(|it| it.message.is_some());
+    let mut held = changed.filter(|it| it.hold.is_some());
     let are_canaries = is_at_canaries(scene, status);
-    let doubted = held.find(|it| are_canaries || it.since.is_some())?;
+    let doubted = held.find(|it| are_canaries || it.hold == Some(Hold::Unwell))?;
     Some(working("HeldUp", why(doubted)))
 }
 
@@ -141,12 +150,7 @@ fn awaits_promotion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activit
     let waits = scene.spec.canaries.pause_after
         && !scene.spec.rollback
         && canaries_missing(scene, status) == 0;
-    waits.then(|| {
-        paused(
-            "CanariesDone",
-            "the others wait until spec.canaries.pauseAfter is false",
-        )
-    })
+    waits.then(|| paused("CanariesDone", "the others wait until you promote it"))
 }
 
 fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
@@ -159,16 +163,28 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
     let count = counted(left.len(), "is left", "are left");
     let lacks_canary =
         canaries_missing(scene, status) > 0 && !scene.spec.canaries.match_labels.is_empty();
-    Some(if left.iter().all(|it| it.phase == Phase::Refused) {
-        stuck("Refused", format!("{count}; {}", why(first)))
-    } else if lacks_canary {
-        working(
-            "HeldUp",
-            format!("{count}, and none with spec.canaries.matchLabels can begin"),
-        )
-    } else {
-        working("HeldUp", format!("{count}; {}", why(first)))
-    })
+    let mut next = left
+        .iter()
+        .filter(|it| !lacks_canary || may_be_canary(scene, it));
+    Some(
+        if first.phase == Phase::Refused && next.all(|it| it.phase == Phase::Refused) {
+            stuck("Refused", format!("{count}; {}", why(first)))
+        } else if lacks_canary {
+            working(
+                "HeldUp",
+                format!("{count}, and none with spec.canaries.matchLabels can begin"),
+            )
+        } else {
+            working("HeldUp", format!("{count}; {}", why(first)))
+        },
+    )
+}
+
+fn some_are_unseen(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+    let unseen = scene
+        .in_phase(status, Phase::Done)
+        .find(|it| it.hold == Some(Hold::SiteAway))?;
+    Some(working("HeldUp", why(unseen)))
 }
 
 fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {

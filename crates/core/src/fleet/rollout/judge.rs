@@ -1,98 +1,131 @@
 //! How one Database fares: whether it can have its turn, is done, or is worse off than before.
 //!
-//! Invariant: a target has a message just while something holds it up. Messages do not follow a Database's every step,
-//! since each new one writes the whole status.
+//! | From | To | When |
+//! |---|---|---|
+//! | Pending | Updating, Refused, Unchanged | by its dry run, in `wave` |
+//! | Updating | Done | it is Ready with the edit |
+//! | Updating | Pending | somebody else's edit came first |
+//! | Updating | Refused | its operator keeps the old setting |
+//! | Updating, Done | Failed | it is late, stuck or unwell, or the edit was taken back |
+//! | Refused | Pending | its spec has changed |
+//!
+//! Messages do not follow a Database's every step, since each new one writes the whole status.
 
 use backlot_api::fleet::{FleetDatabase, Health};
 use backlot_api::labels;
-use backlot_api::rollout::{Phase, Target};
+use backlot_api::rollout::{Hold, Phase, Target};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::edit::Values;
 use super::scene::Scene;
 use crate::gates;
-use crate::reason::NEEDS_A_PERSON;
+use crate::reason::{MEMBERS_RETURN, NEEDS_A_PERSON, SETTING_KEPT};
 
-/// How long one that is done may be unwell without halting all: nodes are drained amid rollouts, too. No wave begins meanwhile.
+/// How long one may be unwell without halting all: nodes are drained amid rollouts, too. No wave begins meanwhile.
 const GRACE: SignedDuration = SignedDuration::from_mins(2);
-const OVERWRITTEN: &str =
-    "somebody has taken the edit back; if a tool keeps this spec, change it there";
+/// How often one that is done may fall ill, however briefly.
+const MOST_RELAPSES: u8 = 2;
+const OVERWRITTEN: &str = "somebody, or another Rollout, has taken the edit back; if a tool keeps this spec, change it there";
 
-pub(super) fn judge(scene: &Scene<'_>, target: &mut Target) {
+/// `may_edit` is whether the hub edits any spec now.
+pub(super) fn judge(scene: &Scene<'_>, target: &mut Target, may_edit: bool) {
     if [Phase::Failed, Phase::Unchanged].contains(&target.phase) {
         return;
     }
     if !scene.fleet.is_connected(&target.address.site) {
-        if target.phase != Phase::Refused {
-            set(target, target.phase, Some("its site is away".to_owned()));
-        }
-        return;
+        return away(target);
     }
     let Some(database) = scene.database(target) else {
-        return set(target, Phase::Unchanged, Some("it was deleted".to_owned()));
+        return target.end(Phase::Unchanged, "it was deleted");
     };
     match target.phase {
         Phase::Refused if database.metadata.generation == target.generation => {}
-        Phase::Refused | Phase::Pending => {
-            set(target, Phase::Pending, why_not_now(scene, target, database));
-        }
+        Phase::Refused | Phase::Pending => pending(scene, target, database),
         // The dry run has read a spec that the watch has not brought yet.
         Phase::Updating if database.metadata.generation < target.generation => {
             at_work(scene, target, "its site shows an old spec");
         }
-        Phase::Updating => updating(scene, target, database),
-        Phase::Done => done(scene, target, database),
+        Phase::Updating if scene.has_goal(target) => updating(scene, target, database),
+        Phase::Updating => unwritten(scene, target, database, may_edit),
+        Phase::Done if scene.has_goal(target) => done(scene, target, database),
+        Phase::Done => target.end(Phase::Failed, OVERWRITTEN),
         Phase::Failed | Phase::Unchanged => {}
     }
 }
 
-fn set(target: &mut Target, phase: Phase, message: Option<String>) {
-    (target.phase, target.message, target.since) = (phase, message, None);
+fn away(target: &mut Target) {
+    if target.hold == Some(Hold::Unwell) {
+        target.hold_for(Hold::Unwell, "it was not well when its site went away");
+    } else if target.phase != Phase::Refused {
+        target.hold_for(Hold::SiteAway, "its site is away");
+    }
+}
+
+fn pending(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
+    target.enter(Phase::Pending);
+    if target.before.is_none() && !scene.may_be_below(database) {
+        target.end(
+            Phase::Unchanged,
+            "its version is not below spec.selector.below",
+        );
+    } else if let Some(why) = why_not_now(scene, database) {
+        target.hold_for(Hold::Waiting, &why);
+    }
 }
 
 /// Only of one that was well can it be told whether the change did it harm.
-fn why_not_now(scene: &Scene<'_>, target: &Target, database: &FleetDatabase) -> Option<String> {
-    let is_tried_again =
-        target.before.is_some() && Values::goal(scene.spec, target).are_in(database);
-    if scene.spec.rollback || is_tried_again {
+fn why_not_now(scene: &Scene<'_>, database: &FleetDatabase) -> Option<String> {
+    if scene.spec.rollback {
         return None;
     }
-    let (health, now) = (database.state().health, scene.fleet.now);
+    let health = database.state().health;
     if health != Health::Ready {
         return Some(format!("it is {health}, and must be Ready first"));
     }
-    let opens = gates::opens(database.spec.window.as_ref()?, now).ok()?;
-    (opens > now).then(|| format!("its maintenance window opens at {opens}"))
+    let opens = gates::opens(database.spec.window.as_ref()?, scene.fleet.now).ok()?;
+    (opens > scene.fleet.now).then(|| format!("its maintenance window opens at {opens}"))
+}
+
+/// Its turn has come, and its spec lacks the edit.
+fn unwritten(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase, may_edit: bool) {
+    if database.metadata.generation == target.generation {
+        match why_not_now(scene, database) {
+            Some(why) => target.hold_for(Hold::Waiting, &why),
+            None if may_edit => at_work(
+                scene,
+                target,
+                "its spec could not be edited; the hub's log says why",
+            ),
+            None => target.hold_for(Hold::Waiting, "its spec is not edited yet"),
+        }
+    } else if database.annotations().get(labels::ROLLOUT) == Some(&scene.mark(target)) {
+        target.end(Phase::Failed, OVERWRITTEN);
+    } else {
+        // Somebody else's edit came first, so ours can land no more.
+        target.wave = None;
+        pending(scene, target, database);
+    }
 }
 
 fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
-    if !Values::goal(scene.spec, target).are_in(database) {
-        return unwritten(scene, target, database);
-    }
     let state = database.state();
-    let degraded = database
-        .condition("Degraded")
-        .filter(|it| it.status == "True");
-    let is_stuck = degraded.is_some_and(|it| {
-        NEEDS_A_PERSON.contains(&&*it.reason)
-            && it.observed_generation == database.metadata.generation
-    });
-    let is_late = target
-        .since
-        .as_ref()
-        .is_some_and(|it| scene.fleet.now.duration_since(it.0) > GRACE);
     match state.health {
         Health::Ready => {
-            set(target, Phase::Done, None);
+            if let Some(why) = kept_setting(scene, database) {
+                target.generation = database.metadata.generation;
+                return target.end(Phase::Refused, why);
+            }
+            target.enter(Phase::Done);
             done(scene, target, database);
         }
-        Health::Refused => set(target, Phase::Failed, Some(state.summary.clone())),
+        Health::Refused => target.end(Phase::Failed, &state.summary),
         Health::Waiting | Health::Paused | Health::Stopped => {
-            set(target, Phase::Updating, Some(state.summary.clone()));
+            target.hold_for(Hold::Waiting, &state.summary);
         }
-        _ if is_stuck && is_late => set(target, Phase::Failed, Some(state.summary.clone())),
+        Health::Unavailable | Health::Degraded if is_stuck(scene, target, database) => {
+            target.end(Phase::Failed, &state.summary);
+        }
         Health::Unavailable
         | Health::Away
         | Health::Unknown
@@ -103,53 +136,68 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
     }
 }
 
-/// Its turn has come, and its spec lacks the edit.
-fn unwritten(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
-    if database.metadata.generation == target.generation {
-        let rests = scene.spec.paused || scene.closed_until.is_some();
-        let why = why_not_now(scene, target, database)
-            .or_else(|| rests.then(|| "its spec is not edited yet".to_owned()));
-        match why {
-            Some(_) => set(target, Phase::Updating, why),
-            None => at_work(
-                scene,
-                target,
-                "its spec could not be edited; the hub's log says why",
-            ),
-        }
-    } else if database.annotations().get(labels::ROLLOUT) == Some(&scene.mark(target)) {
-        set(target, Phase::Failed, Some(OVERWRITTEN.to_owned()));
-    } else {
-        // Somebody else's edit came first, so ours can land no more.
-        target.wave = None;
-        set(target, Phase::Pending, why_not_now(scene, target, database));
-    }
+/// A Database is Ready also while its operator keeps a setting that cannot be lowered.
+fn kept_setting<'a>(scene: &Scene<'_>, database: &'a FleetDatabase) -> Option<&'a str> {
+    let kept = database
+        .condition("Progressing")
+        .filter(|it| it.reason == SETTING_KEPT)?;
+    let key = kept.message.split(' ').next()?;
+    scene
+        .spec
+        .change
+        .config
+        .contains_key(key)
+        .then_some(&kept.message)
+}
+
+fn is_stuck(scene: &Scene<'_>, target: &Target, database: &FleetDatabase) -> bool {
+    let obstacle = database
+        .condition("Degraded")
+        .filter(|it| it.status == "True" && NEEDS_A_PERSON.contains(&&*it.reason));
+    let since = obstacle
+        .zip(target.since.as_ref())
+        .map(|(it, turn)| it.last_transition_time.0.max(turn.0));
+    since.is_some_and(|since| scene.fleet.now.duration_since(since) > GRACE)
 }
 
 fn at_work(scene: &Scene<'_>, target: &mut Target, state: &str) {
-    target.message = None;
-    if lasted(scene, target) > scene.timeout {
-        set(
-            target,
+    (target.hold, target.message) = (None, None);
+    if run_clock(scene, target) > scene.timeout {
+        target.end(
             Phase::Failed,
-            Some(format!("not done within {}: {state}", scene.spec.timeout)),
+            &format!("not done within {}: {state}", scene.spec.timeout),
         );
     }
 }
 
 fn done(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
+    let health = database.state().health;
     if scene.spec.rollback {
-        return set(target, Phase::Done, None);
+        target.enter(Phase::Done);
+    } else if let Some(harm) = harm(target, database) {
+        unwell(scene, target, harm);
+    } else if ![Health::Refused, Health::Unknown, Health::Stopped].contains(&health) {
+        target.enter(Phase::Done);
+    } else if target.hold != Some(Hold::Unwell) {
+        target.hold_for(
+            Hold::Waiting,
+            &format!("it is {health}, so nobody can tell how it fares"),
+        );
     }
-    if !Values::goal(scene.spec, target).are_in(database) {
-        return set(target, Phase::Failed, Some(OVERWRITTEN.to_owned()));
+}
+
+fn unwell(scene: &Scene<'_>, target: &mut Target, harm: &str) {
+    if target.hold != Some(Hold::Unwell) {
+        target.hold_for(Hold::Unwell, "it is not as well as before");
+        target.relapses = Some(target.relapses.unwrap_or(0).saturating_add(1));
     }
-    let Some(harm) = harm(target, database) else {
-        return set(target, Phase::Done, None);
-    };
-    target.message = Some("it is not as well as before".to_owned());
-    if lasted(scene, target) > GRACE {
-        set(target, Phase::Failed, Some(harm.to_owned()));
+    if target.relapses > Some(MOST_RELAPSES) {
+        target.end(
+            Phase::Failed,
+            &format!("it falls ill again and again: {harm}"),
+        );
+    } else if run_clock(scene, target) > GRACE {
+        target.end(Phase::Failed, harm);
     }
 }
 
@@ -158,7 +206,7 @@ fn harm<'a>(target: &Target, database: &'a FleetDatabase) -> Option<&'a str> {
     let state = database.state();
     let member_returns = database
         .condition("Progressing")
-        .is_some_and(|it| it.reason == "MembersReturn");
+        .is_some_and(|it| it.reason == MEMBERS_RETURN);
     if member_returns || [Health::Unavailable, Health::Degraded].contains(&state.health) {
         return Some(&state.summary);
     }
@@ -170,7 +218,7 @@ fn harm<'a>(target: &Target, database: &'a FleetDatabase) -> Option<&'a str> {
 }
 
 /// Starts the target's clock unless it runs, and reads it.
-fn lasted(scene: &Scene<'_>, target: &mut Target) -> SignedDuration {
+fn run_clock(scene: &Scene<'_>, target: &mut Target) -> SignedDuration {
     let now = scene.fleet.now;
     now.duration_since(target.since.get_or_insert(Time(now)).0)
 }

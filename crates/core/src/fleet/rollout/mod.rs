@@ -3,12 +3,12 @@
 //! Invariants: an [`Edit`] is made only after the status of its [`Step`] is stored, and only to the very spec for which it
 //! was planned, so it is harmless when it comes twice or late. Nothing is concluded from a site that is away.
 
-mod course;
+mod command;
 mod edit;
 mod gates;
 mod judge;
-mod order;
 mod scene;
+mod status;
 mod wave;
 
 use backlot_api::fleet::Address;
@@ -16,11 +16,10 @@ use backlot_api::rollout::{Phase, RolloutStatus, Target};
 use backlot_api::{Rollout, labels};
 use kube::ResourceExt as _;
 
+pub use command::Order;
 pub use edit::{Edit, Values, version_with};
-pub use order::Order;
 pub use scene::{DryRun, Fleet};
 
-use super::query::Version;
 use crate::reason::{Activity, stuck};
 use scene::{Scene, has_labels};
 
@@ -33,15 +32,22 @@ pub struct Step {
     /// What is stored first.
     pub status: RolloutStatus,
     /// Databases whose turn would come, if a dry run of their edit were in [`Fleet::dry_runs`].
-    pub dry_runs: Vec<Target>,
+    pub wanted_dry_runs: Vec<Target>,
     /// What is written to sites afterwards.
     pub edits: Vec<Edit>,
 }
 
 /// Whether nothing is done for it any more, unless somebody asks for a rollback.
 pub fn is_over(rollout: &Rollout) -> bool {
-    let is_complete =
-        |it: &RolloutStatus| it.is("Complete") && it.rolling_back == rollout.spec.rollback;
+    // One that is skipped no more can still be rolled back.
+    let is_due = |it: &Target| {
+        rollout.spec.rollback && it.phase == Phase::Pending && !rollout.spec.skips(&it.address)
+    };
+    let is_complete = |it: &RolloutStatus| {
+        it.is("Complete")
+            && it.rolling_back == rollout.spec.rollback
+            && !it.targets.iter().any(is_due)
+    };
     rollout.metadata.deletion_timestamp.is_some()
         || rollout.status.as_ref().is_some_and(is_complete)
 }
@@ -52,64 +58,83 @@ pub fn step(rollout: &Rollout, fleet: &Fleet) -> Step {
         status: rollout.status.clone().unwrap_or_default(),
         ..Step::default()
     };
-    let activity = advance(rollout, fleet, &mut step).unwrap_or_else(Some);
-    course::tell(rollout, &mut step.status, activity, fleet.now);
+    let activity = match Scene::new(rollout, fleet) {
+        Ok(scene) => step.advance(&scene),
+        Err(refused) => Some(refused),
+    };
+    status::write(rollout, &mut step.status, activity, fleet.now);
     step
 }
 
-/// Answers what goes on, nothing when all is done; or why the spec is refused.
-fn advance(
-    rollout: &Rollout,
-    fleet: &Fleet,
-    step: &mut Step,
-) -> Result<Option<Activity>, Activity> {
-    let (scene, status) = (Scene::new(rollout, fleet)?, &mut step.status);
-    obey(rollout, status);
-    enrol(&scene, status)?;
-    for target in status.targets.iter_mut().filter(|it| scene.counts(it)) {
-        judge::judge(&scene, target);
+impl Step {
+    /// Answers what goes on or stands in the way; nothing when all is done.
+    fn advance(&mut self, scene: &Scene<'_>) -> Option<Activity> {
+        let status = &mut self.status;
+        turn_back(scene, status);
+        retry(scene, status);
+        if let Err(refused) = enrol(scene, status) {
+            return Some(refused);
+        }
+        let may_edit = gates::against_edits(scene, status).is_none();
+        for target in status.targets.iter_mut().filter(|it| scene.counts(it)) {
+            judge::judge(scene, target, may_edit);
+        }
+        gates::note_soak(scene, status);
+        if let Some(why) = gates::against_edits(scene, status) {
+            return Some(why);
+        }
+        if gates::against_wave(scene, status).is_none() {
+            self.wanted_dry_runs = wave::begin(scene, status);
+        }
+        self.edits = scene
+            .in_phase(status, Phase::Updating)
+            .filter_map(|it| scene.edit(it))
+            .collect();
+        // Asked again: a wave that has just begun is what speaks against the next.
+        gates::against_wave(scene, status).or_else(|| gates::against_completion(scene, status))
     }
-    gates::note_soak(&scene, status);
-    if let Some(why) = gates::against_edits(&scene, status) {
-        return Ok(Some(why));
-    }
-    if gates::against_wave(&scene, status).is_none() {
-        step.dry_runs = wave::begin(&scene, status);
-    }
-    step.edits = scene
-        .in_phase(status, Phase::Updating)
-        .filter_map(|it| scene.edit(it))
-        .collect();
-    Ok(gates::against_wave(&scene, status).or_else(|| gates::against_completion(&scene, status)))
 }
 
-/// Takes up `spec.rollback` and `spec.retry`.
-fn obey(rollout: &Rollout, status: &mut RolloutStatus) {
-    let turns = rollout.spec.rollback && !status.rolling_back;
-    let retries = rollout.spec.retry != status.observed_retry;
-    (status.rolling_back, status.observed_retry) = (rollout.spec.rollback, rollout.spec.retry);
-    for target in &mut status.targets {
-        if turns || retries && [Phase::Failed, Phase::Refused].contains(&target.phase) {
-            let was_never_edited = turns && target.before.is_none();
-            target.phase = if was_never_edited {
-                Phase::Unchanged
-            } else {
+fn turn_back(scene: &Scene<'_>, status: &mut RolloutStatus) {
+    if scene.spec.rollback && !status.rolling_back {
+        for target in &mut status.targets {
+            target.enter(if target.before.is_some() {
                 Phase::Pending
-            };
-            (target.message, target.since, target.wave) = (None, None, None);
+            } else {
+                Phase::Unchanged
+            });
+            target.wave = None;
         }
+    }
+    status.rolling_back = scene.spec.rollback;
+}
+
+fn retry(scene: &Scene<'_>, status: &mut RolloutStatus) {
+    if std::mem::replace(&mut status.observed_retry, scene.spec.retry) == scene.spec.retry {
+        return;
+    }
+    for target in status
+        .targets
+        .iter_mut()
+        .filter(|it| [Phase::Failed, Phase::Refused].contains(&it.phase))
+    {
+        // One that has the edit must get well before anybody else gets it.
+        if target.phase == Phase::Failed && target.before.is_some() && scene.has_goal(target) {
+            target.enter(Phase::Updating);
+        } else {
+            target.enter(Phase::Pending);
+            target.wave = None;
+        }
+        target.relapses = None;
     }
 }
 
 /// Adds the Databases of sites that answer for the first time.
 fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> {
-    let (selector, fleet) = (&scene.spec.selector, scene.fleet);
+    let selector = &scene.spec.selector;
+    let fleet = scene.fleet;
     let mut sites = scene.awaited_sites(status);
     sites.retain(|site| fleet.is_connected(site));
-    let below = selector
-        .below
-        .as_ref()
-        .and_then(|it| it.parse::<Version>().ok());
     let is_there = |at: &Address| {
         sites.contains(&at.site)
             && (selector.namespaces.is_empty() || selector.namespaces.contains(&at.namespace))
@@ -119,19 +144,22 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
             && database.spec.class == selector.class
             && has_labels(database, &selector.match_labels)
             && !database.labels().contains_key(labels::VERIFIES)
-            && below
-                .as_ref()
-                .is_none_or(|limit| Version::of(database).is_some_and(|runs| runs < *limit))
+            && (scene.may_be_below(database) || scene.was_harmed_earlier(database))
     });
-    let targets = chosen.map(|(address, database)| Target {
-        address: address.clone(),
-        uid: database.uid().unwrap_or_default(),
-        ..Target::default()
-    });
-    let targets: Vec<_> = targets.collect();
+    let targets = chosen.map(|(address, database)| {
+let mut target = Target { address: address.clone(), uid: database.uid().unwrap_or_default(), ..Target::default() };
+if scene.was_harmed_earlier(database) {
+target.end(Phase::Failed, "it is not well, and an earlier Rollout of this name has edited it; what it had before is not known");
+}
+target
+});
+    let mut targets: Vec<_> = targets.collect();
+    if status.targets.len() + targets.len() > MOST_TARGETS {
+        targets.retain(|it| scene.counts(it));
+    }
     if status.targets.len() + targets.len() > MOST_TARGETS {
         let why = format!(
-            "spec.selector: more than {MOST_TARGETS} Databases. Make a Rollout for each site, or for some namespaces"
+            "spec.selector: more than {MOST_TARGETS} Databases. Skip a site or a namespace, and give it a Rollout of its own"
         );
         return Err(stuck("RolloutRefused", why));
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use backlot_api::Rollout;
-use backlot_api::fleet::{Address, FleetDatabase};
+use backlot_api::fleet::{Address, FleetDatabase, Health};
 use backlot_api::rollout::{Before, Phase, RolloutSpec, RolloutStatus, Target};
+use backlot_api::{Rollout, labels};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
 use super::edit::{Edit, Values};
+use crate::fleet::query::Filter;
 use crate::reason::{Activity, stuck};
 use crate::{calendar, gates};
 
@@ -89,7 +90,7 @@ impl<'a> Scene<'a> {
         !self.spec.skips(&target.address)
     }
 
-    /// Those that count and are so far.
+    /// Targets in this phase that are not skipped.
     pub fn in_phase<'s>(
         &'s self,
         status: &'s RolloutStatus,
@@ -107,6 +108,33 @@ impl<'a> Scene<'a> {
         (found.metadata.uid.as_ref() == Some(&target.uid)).then_some(&**found)
     }
 
+    /// Whether its spec has what it is to get.
+    pub fn has_goal(&self, target: &Target) -> bool {
+        self.database(target)
+            .is_some_and(|it| Values::goal(self.spec, target).are_in(it))
+    }
+
+    /// Whether `spec.selector.below` holds, or the version is not known yet.
+    pub fn may_be_below(&self, database: &FleetDatabase) -> bool {
+        let below = self
+            .spec
+            .selector
+            .below
+            .as_ref()
+            .and_then(|it| it.parse().ok());
+        below.is_none_or(|it| Filter::Below(it).matches(database, self.fleet.now))
+    }
+
+    /// A Rollout that is restored without its status must not try its change on the next canary.
+    pub fn was_harmed_earlier(&self, database: &FleetDatabase) -> bool {
+        let editor = database
+            .annotations()
+            .get(labels::ROLLOUT)
+            .and_then(|it| it.split(',').next());
+        editor == self.rollout.metadata.name.as_deref()
+            && [Health::Unavailable, Health::Degraded].contains(&database.state().health)
+    }
+
     /// Sites whose Databases are still to be chosen.
     pub fn awaited_sites(&self, status: &RolloutStatus) -> Vec<String> {
         let mut sites = self.spec.selector.sites.clone();
@@ -120,7 +148,8 @@ impl<'a> Scene<'a> {
 
     /// What tells on a Database that the edit of this wave was written, whatever became of it.
     pub fn mark(&self, target: &Target) -> String {
-        let (wave, generation) = (target.wave.unwrap_or(0), target.generation.unwrap_or(0) + 1);
+        let wave = target.wave.unwrap_or(0);
+        let generation = target.generation.unwrap_or(0) + 1;
         format!(
             "{}, wave {wave}, generation {generation}",
             self.rollout.name_any()
@@ -129,8 +158,9 @@ impl<'a> Scene<'a> {
 
     /// The edit of a target whose turn has come, while its spec is still the one for which that was planned.
     pub fn edit(&self, target: &Target) -> Option<Edit> {
-        let (database, values) = (self.database(target)?, Values::goal(self.spec, target));
-        let is_due = target.message.is_none()
+        let database = self.database(target)?;
+        let values = Values::goal(self.spec, target);
+        let is_due = target.hold.is_none()
             && database.metadata.generation == target.generation
             && !values.are_in(database);
         is_due.then(|| Edit {

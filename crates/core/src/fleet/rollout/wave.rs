@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::rollout::{Before, Phase, RolloutStatus, Target};
+use backlot_api::rollout::{Before, Hold, Phase, RolloutStatus, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::edit::Values;
@@ -20,19 +20,35 @@ enum Scope {
     Namespace(String),
 }
 
+/// How many Databases are being changed in each scope.
+#[derive(Default)]
+struct Slots(BTreeMap<Scope, usize>);
+
+impl Slots {
+    fn fit(&self, limits: &[(Scope, usize)]) -> bool {
+        limits
+            .iter()
+            .all(|(scope, most)| self.0.get(scope).unwrap_or(&0) < most)
+    }
+
+    fn take(&mut self, limits: Vec<(Scope, usize)>) {
+        for (scope, _) in limits {
+            *self.0.entry(scope).or_default() += 1;
+        }
+    }
+}
+
 /// Begins a wave; answers whose dry runs are missing for a full one.
 pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target> {
-    let mut taken = BTreeMap::<Scope, usize>::new();
-    for (scope, _) in scene
-        .in_phase(status, Phase::Updating)
-        .flat_map(|it| limits(scene, it))
-    {
-        *taken.entry(scope).or_default() += 1;
+    let mut slots = Slots::default();
+    for target in scene.in_phase(status, Phase::Updating) {
+        slots.take(limits(scene, target));
     }
-    let (wave, canaries) = (status.wave + 1, canaries_missing(scene, status));
+    let wave = status.wave + 1;
+    let canaries = canaries_missing(scene, status);
     let mut places = if canaries > 0 { canaries } else { usize::MAX };
     let can_begin =
-        |it: &Target| it.phase == Phase::Pending && it.message.is_none() && scene.counts(it);
+        |it: &Target| it.phase == Phase::Pending && it.hold.is_none() && scene.counts(it);
     let candidates = status
         .targets
         .iter_mut()
@@ -41,6 +57,7 @@ pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target
     // Who has suffered is the first to go back, or to be tried again. The others by UID, which mixes sites and teams.
     candidates.sort_by_cached_key(|it| {
         (
+            it.missed_wave,
             it.before.is_none(),
             scene.database(it).map(|it| it.state().health),
             it.uid.clone(),
@@ -49,17 +66,14 @@ pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target
     let mut missing = vec![];
     for target in candidates {
         let limits = limits(scene, target);
-        if places == 0
-            || limits
-                .iter()
-                .any(|(scope, most)| taken.get(scope) >= Some(most))
-        {
+        if places == 0 || !slots.fit(&limits) {
             continue;
         }
         match scene.fleet.dry_runs.get(&target.address) {
             None => missing.push(target.clone()),
             Some(dry_run) => {
                 take_up(scene, target, dry_run);
+                target.missed_wave = matches!(dry_run, DryRun::Unanswered(_)).then_some(wave);
                 if target.phase != Phase::Updating {
                     continue;
                 }
@@ -67,9 +81,7 @@ pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target
             }
         }
         places -= 1;
-        for (scope, _) in limits {
-            *taken.entry(scope).or_default() += 1;
-        }
+        slots.take(limits);
     }
     missing
 }
@@ -86,7 +98,7 @@ pub(super) fn canaries_missing(scene: &Scene<'_>, status: &RolloutStatus) -> usi
     scene.spec.canaries.count.saturating_sub(done)
 }
 
-fn may_be_canary(scene: &Scene<'_>, target: &Target) -> bool {
+pub(super) fn may_be_canary(scene: &Scene<'_>, target: &Target) -> bool {
     scene
         .database(target)
         .is_none_or(|it| has_labels(it, &scene.spec.canaries.match_labels))
@@ -94,7 +106,8 @@ fn may_be_canary(scene: &Scene<'_>, target: &Target) -> bool {
 
 /// The limits that a target counts against.
 fn limits(scene: &Scene<'_>, target: &Target) -> Vec<(Scope, usize)> {
-    let (most, at) = (scene.spec.max_concurrent, &target.address);
+    let most = scene.spec.max_concurrent;
+    let at = &target.address;
     let known = scene
         .database(target)
         .into_iter()
@@ -120,9 +133,9 @@ fn limits(scene: &Scene<'_>, target: &Target) -> Vec<(Scope, usize)> {
 
 fn take_up(scene: &Scene<'_>, target: &mut Target, dry_run: &DryRun) {
     match dry_run {
-        DryRun::Unanswered(why) => target.message = Some(line(why)),
+        DryRun::Unanswered(why) => target.hold_for(Hold::Waiting, &line(why)),
         DryRun::Refused(why) => {
-            (target.phase, target.message) = (Phase::Refused, Some(line(why)));
+            target.end(Phase::Refused, &line(why));
             target.generation = scene.database(target).and_then(|it| it.metadata.generation);
         }
         DryRun::Accepted {
@@ -138,22 +151,18 @@ fn take_up(scene: &Scene<'_>, target: &mut Target, dry_run: &DryRun) {
 
 /// `present` is what its spec has now.
 fn accept(scene: &Scene<'_>, target: &mut Target, present: &Before) {
-    let (spec, has) = (scene.spec, Values::of(scene.spec, present));
-    let is_changed = has.is_like(&Values::changed(spec, target));
-    let (phase, why) = if spec.rollback && !is_changed && !has.is_like(&Values::goal(spec, target))
-    {
-        (
-            Phase::Refused,
-            Some("somebody has given it other values since, which stay"),
-        )
-    } else if is_changed && target.before.is_none() {
-        (Phase::Unchanged, Some("it has that already"))
-    } else {
-        target.since = Some(Time(scene.fleet.now));
-        (Phase::Updating, None)
-    };
-    if !spec.rollback && !is_changed {
+    let has = Values::of(scene.spec, present);
+    let has_change = has.is_like(&Values::changed(scene.spec, target));
+    if scene.spec.rollback {
+        let changed = Values::changed(scene.spec, target);
+        if let Some(before) = &mut target.before {
+            changed.keep_what_others_set(before, present);
+        }
+    } else if !has_change {
         target.before = Some(present.clone());
+    } else if target.before.is_none() {
+        return target.end(Phase::Unchanged, "it has that already");
     }
-    (target.phase, target.message) = (phase, why.map(str::to_owned));
+    target.enter(Phase::Updating);
+    target.since = Some(Time(scene.fleet.now));
 }

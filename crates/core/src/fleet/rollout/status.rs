@@ -4,11 +4,11 @@ use backlot_api::Rollout;
 use backlot_api::rollout::{Phase, RolloutStatus};
 use jiff::Timestamp;
 
-use crate::reason::{Activity, ActivityKind, paused, truncate};
+use crate::reason::{Activity, ActivityKind, truncate};
 use crate::status::{conditions, verdict};
 
 /// Writes progress, summary and conditions; without an activity it is complete.
-pub(super) fn tell(
+pub(super) fn write(
     rollout: &Rollout,
     status: &mut RolloutStatus,
     activity: Option<Activity>,
@@ -27,20 +27,19 @@ pub(super) fn tell(
     );
     status.progress = format!("{done}/{}", due.len());
     let is_complete = activity.is_none();
+    let is_halted = activity
+        .as_ref()
+        .is_some_and(|it| it.kind == ActivityKind::Stuck);
     let end = if status.rolling_back {
-        paused("RolledBack", result)
+        "RolledBack"
     } else {
-        paused("RolledOut", result)
+        "RolledOut"
     };
-    let Activity {
-        kind,
-        reason,
-        message,
-    } = activity.unwrap_or(end);
+    let (reason, message) = activity.map_or((end, result), |it| (it.reason, it.message));
     status.summary = truncate(&format!("{reason}: {message}"));
     let verdicts = vec![
         verdict("Complete", is_complete, reason, &message),
-        verdict("Halted", kind == ActivityKind::Stuck, reason, &message),
+        verdict("Halted", is_halted, reason, &message),
     ];
     status.conditions = conditions(
         &status.conditions,

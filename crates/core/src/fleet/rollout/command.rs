@@ -1,6 +1,7 @@
 //! What a person tells a Rollout, on the command line or on the page.
 
 use backlot_api::Rollout;
+use backlot_api::rollout::RolloutSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -10,8 +11,10 @@ use serde_json::{Value, json};
 pub enum Order {
     /// Edit no further spec.
     Pause,
-    /// Go on after a pause, or after the canaries.
+    /// Go on after a pause.
     Resume,
+    /// Let the others follow the canaries.
+    Promote,
     /// Try those again that have failed or were refused.
     Retry,
     /// Give back what Databases had.
@@ -24,13 +27,30 @@ pub enum Order {
 }
 
 impl Order {
+    /// Why it would not do what the person means.
+    pub fn objection(&self, rollout: &Rollout) -> Option<String> {
+        let Self::Skip { place } = self else {
+            return None;
+        };
+        let status = rollout.status.as_ref()?;
+        let only_this = RolloutSpec {
+            skip: vec![place.clone()],
+            ..rollout.spec.clone()
+        };
+        // A site whose Databases are not chosen yet is named in the summary, or has too many.
+        let is_awaited = status.summary.contains(&format!("site {place} "))
+            || status.summary.starts_with("RolloutRefused");
+        let is_known = is_awaited || status.targets.iter().any(|it| only_this.skips(&it.address));
+        (!is_known).then(|| format!("this Rollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
+    }
+
     /// As a merge patch of this Rollout.
     pub fn patch(&self, rollout: &Rollout) -> Value {
         let spec = &rollout.spec;
         match self {
             Self::Pause => json!({"spec": {"paused": true}}),
-            Self::Resume if spec.paused => json!({"spec": {"paused": false}}),
-            Self::Resume => json!({"spec": {"canaries": {"pauseAfter": false}}}),
+            Self::Resume => json!({"spec": {"paused": false}}),
+            Self::Promote => json!({"spec": {"canaries": {"pauseAfter": false}}}),
             Self::Retry => json!({"spec": {"retry": spec.retry + 1}}),
             Self::Rollback => json!({"spec": {"rollback": true, "paused": false}}),
             // The list is written whole, and must not lose what somebody else adds meanwhile.
