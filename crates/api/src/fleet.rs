@@ -52,6 +52,9 @@ pub struct FleetDatabaseSpec {
 pub struct FleetDatabaseStatus {
     /// In one word.
     pub health: Health,
+    /// Whether labels or settings are missing, because the hub cannot read or keep them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
     /// In one line.
     pub summary: String,
     /// Engine version that members run.

@@ -240,6 +240,9 @@ pub struct Target {
     /// The last wave that it missed because its site did not answer a dry run. Others are asked first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_wave: Option<u32>,
+    /// Whether it has failed with the edit, and is given another chance: no wave begins before it is done.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retried: bool,
     /// Its wave.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<u32>,
@@ -279,7 +282,7 @@ pub struct Before {
 pub enum Phase {
     /// It fares worse than before, and the Rollout halts.
     Failed,
-    /// Its operator would refuse the edit, or keeps the old setting.
+    /// Its operator would refuse the edit, or keeps a setting against a rollback.
     Refused,
     /// Its turn has come.
     Updating,

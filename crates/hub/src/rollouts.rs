@@ -158,8 +158,10 @@ async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<Dr
         }
     }
     let api = Api::<Database>::namespaced(client.clone(), &namespace);
-    let values = Values::goal(spec, &target);
     let present = api.get(&name).await?;
+    let before = Values::goal(spec, &target).current_in(&present);
+    rollout::keep_what_others_set(spec, &mut target, &before);
+    let values = Values::goal(spec, &target);
     let edited = api
         .patch(&name, &writer().dry_run(), &Patch::Merge(values.patch()))
         .await?;
@@ -174,7 +176,7 @@ async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<Dr
     let objection = report.refused.into_iter().chain(partial).next();
     let accepted = DryRun::Accepted {
         generation: present.metadata.generation.unwrap_or_default(),
-        before: values.current_in(&present),
+        before,
         version: target.version,
     };
     Ok(objection.map_or(accepted, DryRun::Refused))

@@ -370,6 +370,9 @@ spec:
                       minimum: 0.0
                       nullable: true
                       type: integer
+                    retried:
+                      description: 'Whether it has failed with the edit, and is given another chance: no wave begins before it is done.'
+                      type: boolean
                     since:
                       description: Since when it is at work; when it is done, since when it is not well.
                       format: date-time

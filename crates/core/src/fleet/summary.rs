@@ -63,6 +63,7 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         last_backup: backup.and_then(|it| it.last_backup.clone()),
         last_verified_restore: backup.and_then(|it| it.last_verified_restore.clone()),
         known_since: None,
+        truncated: false,
         conditions: status
             .conditions
             .iter()
@@ -79,6 +80,7 @@ pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     FleetDatabase {
         status: Some(FleetDatabaseStatus {
             summary,
+            truncated: true,
             ..FleetDatabaseStatus::default()
         }),
         ..from_metadata(site, metadata)
@@ -126,7 +128,7 @@ pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
     entry.spec.config.clear();
     entry.status = Some(FleetDatabaseStatus {
 summary: "its labels and settings, or the Databases of its namespace, are more than the hub keeps".to_owned(),
-footprint: entry.state().footprint,
+footprint: entry.state().footprint, truncated: true,
 ..FleetDatabaseStatus::default()
 });
     entry

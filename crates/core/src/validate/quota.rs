@@ -39,7 +39,7 @@ pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
     };
     let judge = |quota: &DatabaseQuota| {
         let has = status.and_then(|it| it.footprint).or_else(accepted);
-        let class = other_class(draft, quota).filter(|_| has.is_none() && draft.founding.is_none());
+        let class = other_class(draft, quota).filter(|_| has.is_none());
         class
             .into_iter()
             .chain(excesses(draft, quota, has.unwrap_or_default()))

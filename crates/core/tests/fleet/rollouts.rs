@@ -191,8 +191,14 @@ fn harm_is_not_forgotten_by_a_retry_a_site_that_goes_away_or_a_lost_status() {
     world.rollout.spec.max_concurrent.total = 10;
     world.order(&Order::Retry);
     comes_to(&mut world, "Updating", 2);
+    world.connect("west", false);
+    comes_to(&mut world, "HeldUp", 2);
+    world.connect("west", true);
     world.rollout.status = None;
-    comes_to(&mut world, "an earlier Rollout of this name", 2);
+    for order in [Order::Resume, Order::Retry, Order::Rollback] {
+        world.order(&order);
+        comes_to(&mut world, "an earlier Rollout of this name", 2);
+    }
 
     let mut world = second_is_ill();
     world.connect("west", false);
@@ -216,7 +222,7 @@ fn what_nobody_can_see_has_not_soaked() {
 }
 
 #[test]
-fn a_setting_that_the_operator_keeps_is_not_rolled_back() {
+fn a_setting_that_the_operator_keeps_is_neither_rolled_back_nor_out() {
     let mut world = World::new(2, &json!({}));
     comes_to(&mut world, "RolledOut", 2);
     let mut kept = conditions(&["Progressing", "Ready", "Available"]);
@@ -231,6 +237,8 @@ fn a_setting_that_the_operator_keeps_is_not_rolled_back() {
         "Refused: 1 is left; east/team-0/db-0: cache stays",
         0,
     );
+    world.rollout = World::new(0, &json!({})).rollout;
+    comes_to(&mut world, "Halted: east/team-0/db-0: cache stays", 1);
 }
 
 #[test]
@@ -289,4 +297,15 @@ fn canaries_that_refuse_halt_it_and_a_mistyped_skip_is_not_taken() {
             .is_some()
         );
     }
+}
+
+#[test]
+fn an_outline_is_not_taken_for_a_spec_without_settings() {
+    let mut world = World::new(2, &json!({}));
+    world.run(2);
+    let entry = world.fleet.databases.get_mut(&at(0)).unwrap();
+    *entry = backlot_core::fleet::summary::outline((**entry).clone()).into();
+    world.decide();
+    assert!(world.status().summary.starts_with("HeldUp"));
+    comes_to(&mut world, "RolledOut: 2 done", 2);
 }

@@ -77,20 +77,6 @@ impl Values {
         }
     }
 
-    /// Where a spec has neither these values nor what it had, that is what a rollback leaves it with.
-    pub(super) fn keep_what_others_set(&self, before: &mut Before, present: &Before) {
-        if present.version != self.version {
-            before.version.clone_from(&present.version);
-        }
-        for (key, ours) in self.briefly() {
-            match present.config.get(key) {
-                Some(value) if Some(brief(value)) == ours => {}
-                Some(value) => drop(before.config.insert(key.clone(), value.clone())),
-                None => drop(before.config.remove(key)),
-            }
-        }
-    }
-
     /// Why they would not reach all members of a Database.
     pub fn overridden_in(&self, database: &Database) -> Option<String> {
         database
@@ -155,4 +141,23 @@ pub fn version_with(class: &DatabaseClass, image: &str) -> Option<String> {
     let found =
         offered.rfind(|it| it.image == image || it.pinned_image.as_deref().is_some_and(has_digest));
     Some(found?.version.clone())
+}
+
+/// Where a spec has other values than the change gave it, those are what a rollback leaves it with.
+pub fn keep_what_others_set(spec: &RolloutSpec, target: &mut Target, present: &Before) {
+    let changed = Values::changed(spec, target);
+    let Some(before) = target.before.as_mut().filter(|_| spec.rollback) else {
+        return;
+    };
+
+    if present.version != changed.version {
+        before.version.clone_from(&present.version);
+    }
+    for (key, ours) in changed.briefly() {
+        match present.config.get(key) {
+            Some(value) if Some(brief(value)) == ours => {}
+            Some(value) => drop(before.config.insert(key.clone(), value.clone())),
+            None => drop(before.config.remove(key)),
+        }
+    }
 }

@@ -121,7 +121,9 @@ fn is_in_doubt(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
         .chain(scene.in_phase(status, Phase::Updating));
     let mut held = changed.filter(|it| it.hold.is_some());
     let are_canaries = is_at_canaries(scene, status);
-    let doubted = held.find(|it| are_canaries || it.hold == Some(Hold::Unwell))?;
+    let doubted = held.find(|it| {
+        are_canaries || it.hold == Some(Hold::Unwell) || it.retried && it.phase == Phase::Updating
+    })?;
     Some(working("HeldUp", why(doubted)))
 }
 

@@ -5,7 +5,7 @@
 //! | Pending | Updating, Refused, Unchanged | by its dry run, in `wave` |
 //! | Updating | Done | it is Ready with the edit |
 //! | Updating | Pending | somebody else's edit came first |
-//! | Updating | Refused | its operator keeps the old setting |
+//! | Updating | Refused | in a rollback its operator keeps a setting |
 //! | Updating, Done | Failed | it is late, stuck or unwell, or the edit was taken back |
 //! | Refused | Pending | its spec has changed |
 //!
@@ -18,7 +18,7 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::scene::Scene;
+use super::scene::{Scene, has_labels};
 use crate::gates;
 use crate::reason::{MEMBERS_RETURN, NEEDS_A_PERSON, SETTING_KEPT};
 
@@ -39,6 +39,13 @@ pub(super) fn judge(scene: &Scene<'_>, target: &mut Target, may_edit: bool) {
     let Some(database) = scene.database(target) else {
         return target.end(Phase::Unchanged, "it was deleted");
     };
+    if database.state().truncated {
+        let hold = target
+            .hold
+            .filter(|it| *it == Hold::Unwell)
+            .unwrap_or(Hold::Waiting);
+        return target.hold_for(hold, &database.state().summary);
+    }
     match target.phase {
         Phase::Refused if database.metadata.generation == target.generation => {}
         Phase::Refused | Phase::Pending => pending(scene, target, database),
@@ -64,10 +71,12 @@ fn away(target: &mut Target) {
 
 fn pending(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
     target.enter(Phase::Pending);
-    if target.before.is_none() && !scene.may_be_below(database) {
+    let is_selected =
+        scene.may_be_below(database) && has_labels(database, &scene.spec.selector.match_labels);
+    if target.before.is_none() && !is_selected {
         target.end(
             Phase::Unchanged,
-            "its version is not below spec.selector.below",
+            "its version or labels do not match spec.selector",
         );
     } else if let Some(why) = why_not_now(scene, database) {
         target.hold_for(Hold::Waiting, &why);
@@ -114,7 +123,13 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
         Health::Ready => {
             if let Some(why) = kept_setting(scene, database) {
                 target.generation = database.metadata.generation;
-                return target.end(Phase::Refused, why);
+                // The rest of the edit is in force, and must not go on to others unwatched.
+                let phase = if scene.spec.rollback {
+                    Phase::Refused
+                } else {
+                    Phase::Failed
+                };
+                return target.end(phase, why);
             }
             target.enter(Phase::Done);
             done(scene, target, database);

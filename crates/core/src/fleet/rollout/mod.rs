@@ -17,7 +17,7 @@ use backlot_api::{Rollout, labels};
 use kube::ResourceExt as _;
 
 pub use command::Order;
-pub use edit::{Edit, Values, version_with};
+pub use edit::{Edit, Values, keep_what_others_set, version_with};
 pub use scene::{DryRun, Fleet};
 
 use crate::reason::{Activity, stuck};
@@ -95,9 +95,24 @@ impl Step {
     }
 }
 
+/// Of one that an earlier Rollout has harmed there is nothing to give back or try again: it must be mended, or skipped.
+fn stays_failed(scene: &Scene<'_>, target: &Target) -> bool {
+    let is_harmed = scene
+        .database(target)
+        .is_some_and(|it| scene.was_harmed_earlier(it));
+    target.phase == Phase::Failed
+        && target.before.is_none()
+        && (is_harmed || !scene.fleet.is_connected(&target.address.site))
+}
+
 fn turn_back(scene: &Scene<'_>, status: &mut RolloutStatus) {
     if scene.spec.rollback && !status.rolling_back {
-        for target in &mut status.targets {
+        for target in status
+            .targets
+            .iter_mut()
+            .filter(|it| !stays_failed(scene, it))
+        {
+            target.retried = false;
             target.enter(if target.before.is_some() {
                 Phase::Pending
             } else {
@@ -113,16 +128,23 @@ fn retry(scene: &Scene<'_>, status: &mut RolloutStatus) {
     if std::mem::replace(&mut status.observed_retry, scene.spec.retry) == scene.spec.retry {
         return;
     }
-    for target in status
-        .targets
-        .iter_mut()
-        .filter(|it| [Phase::Failed, Phase::Refused].contains(&it.phase))
-    {
+    for target in status.targets.iter_mut().filter(|it| {
+        [Phase::Failed, Phase::Refused].contains(&it.phase) && !stays_failed(scene, it)
+    }) {
         // One that has the edit must get well before anybody else gets it.
-        if target.phase == Phase::Failed && target.before.is_some() && scene.has_goal(target) {
+        if target.phase == Phase::Failed
+            && target.before.is_some()
+            && (scene.has_goal(target) || scene.database(target).is_none())
+        {
+            target.retried = true;
             target.enter(Phase::Updating);
         } else {
-            target.enter(Phase::Pending);
+            let is_untouched = scene.spec.rollback && target.before.is_none();
+            target.enter(if is_untouched {
+                Phase::Unchanged
+            } else {
+                Phase::Pending
+            });
             target.wave = None;
         }
         target.relapses = None;
@@ -142,7 +164,7 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
     let chosen = fleet.databases.iter().filter(|(address, database)| {
         is_there(address)
             && database.spec.class == selector.class
-            && has_labels(database, &selector.match_labels)
+            && (database.state().truncated || has_labels(database, &selector.match_labels))
             && !database.labels().contains_key(labels::VERIFIES)
             && (scene.may_be_below(database) || scene.was_harmed_earlier(database))
     });

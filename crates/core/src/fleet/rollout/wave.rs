@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use backlot_api::rollout::{Before, Hold, Phase, RolloutStatus, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::edit::Values;
+use super::edit::{Values, keep_what_others_set};
 use super::scene::{DryRun, Scene, has_labels};
 use crate::fleet::summary::line;
 
@@ -154,10 +154,7 @@ fn accept(scene: &Scene<'_>, target: &mut Target, present: &Before) {
     let has = Values::of(scene.spec, present);
     let has_change = has.is_like(&Values::changed(scene.spec, target));
     if scene.spec.rollback {
-        let changed = Values::changed(scene.spec, target);
-        if let Some(before) = &mut target.before {
-            changed.keep_what_others_set(before, present);
-        }
+        keep_what_others_set(scene.spec, target, present);
     } else if !has_change {
         target.before = Some(present.clone());
     } else if target.before.is_none() {
