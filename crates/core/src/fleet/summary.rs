@@ -126,11 +126,14 @@ pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
         .iter_mut()
         .for_each(|all| all.retain(|key, _| key == labels::SITE));
     entry.spec.config.clear();
+    let why =
+        "its labels and settings, or the Databases of its namespace, are more than the hub keeps";
     entry.status = Some(FleetDatabaseStatus {
-summary: "its labels and settings, or the Databases of its namespace, are more than the hub keeps".to_owned(),
-footprint: entry.state().footprint, truncated: true,
-..FleetDatabaseStatus::default()
-});
+        summary: why.to_owned(),
+        footprint: entry.state().footprint,
+        truncated: true,
+        ..FleetDatabaseStatus::default()
+    });
     entry
 }
 

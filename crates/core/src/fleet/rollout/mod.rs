@@ -25,6 +25,7 @@ use scene::{Scene, has_labels};
 
 /// Most Databases of one Rollout: its status must fit into one object.
 const MOST_TARGETS: usize = 1500;
+const HARMED_EARLIER: &str = "it is not well, and an earlier Rollout of this name has edited it; what it had before is not known";
 
 /// What is to be done next.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -169,12 +170,16 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
             && (scene.may_be_below(database) || scene.was_harmed_earlier(database))
     });
     let targets = chosen.map(|(address, database)| {
-let mut target = Target { address: address.clone(), uid: database.uid().unwrap_or_default(), ..Target::default() };
-if scene.was_harmed_earlier(database) {
-target.end(Phase::Failed, "it is not well, and an earlier Rollout of this name has edited it; what it had before is not known");
-}
-target
-});
+        let mut target = Target {
+            address: address.clone(),
+            uid: database.uid().unwrap_or_default(),
+            ..Target::default()
+        };
+        if scene.was_harmed_earlier(database) {
+            target.end(Phase::Failed, HARMED_EARLIER);
+        }
+        target
+    });
     let mut targets: Vec<_> = targets.collect();
     if status.targets.len() + targets.len() > MOST_TARGETS {
         targets.retain(|it| scene.counts(it));
