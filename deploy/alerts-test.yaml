@@ -93,3 +93,11 @@ tests:
     promql_expr_test:
       - {eval_time: 5m, expr: &hub 'count(ALERTS{alertstate="firing", alertname=~"BacklotSiteAway|BacklotRolloutHalted"})', exp_samples: []}
       - {eval_time: 15m, expr: *hub, exp_samples: [{value: 2}]}
+  - interval: 1m
+    input_series:
+      - {series: 'backlot_hub_link_ready{job="backlot-hub", link="geo"}', values: 0x20}
+      - {series: 'backlot_hub_link_lag_seconds{job="backlot-hub", link="geo"}', values: 61x20}
+      - {series: 'backlot_hub_link_split_brain_risk{job="backlot-hub", link="geo"}', values: 0x10 1x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: &links 'count(ALERTS{alertstate="firing", alertname=~"BacklotLinkNotReady|BacklotLinkLags|BacklotSplitBrainRisk"})', exp_samples: []}
+      - {eval_time: 16m, expr: *links, exp_samples: [{value: 3}]}

@@ -111,3 +111,24 @@ groups:
         annotations:
           summary: "The Rollout {{ $labels.rollout }} needs a person."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+      - alert: BacklotLinkNotReady
+        expr: max by (link) (backlot_hub_link_ready{job="backlot-hub"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The link {{ $labels.link }} is not ready."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+      - alert: BacklotLinkLags
+        expr: max by (link) (backlot_hub_link_lag_seconds{job="backlot-hub"}) > 60
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror of the link {{ $labels.link }} is over a minute behind."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
+      - alert: BacklotSplitBrainRisk
+        expr: max by (link) (backlot_hub_link_split_brain_risk{job="backlot-hub"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Both Databases of the link {{ $labels.link }} may take writes."
+          runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts

@@ -291,6 +291,9 @@ pub struct DatabaseStatus {
     /// How far `spec.rotation` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationStatus>,
+    /// Its link to another Database; kubectl get linkhalf says more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<crate::link::Linked>,
     /// Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_address: Option<String>,

@@ -73,6 +73,9 @@ pub struct FleetDatabaseStatus {
     /// When a backup was last restored and found sound.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_verified_restore: Option<Time>,
+    /// Its link: name, role and peer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
     /// When the hub learned of this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub known_since: Option<Time>,
@@ -214,10 +217,13 @@ impl FleetDatabase {
 )]
 pub struct Address {
     /// Its site.
+    #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub site: String,
     /// Its namespace.
+    #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub namespace: String,
     /// Its name there.
+    #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
 }
 

@@ -81,3 +81,5 @@ pub const SITE: &str = "backlot.dev/site";
 pub const ROLLOUT: &str = "backlot.dev/rollout";
 /// Annotation of a Database: who edited it last through the hub's page.
 pub const EDITED_BY: &str = "backlot.dev/edited-by";
+/// Finalizer of links and their halves: whom they hold hears of their end first.
+pub const UNLINK: &str = "backlot.dev/unlink";

@@ -22,6 +22,7 @@ pub mod fleet;
 mod group;
 pub mod job;
 pub mod labels;
+pub mod link;
 pub mod operation;
 mod placement;
 pub mod protection;
@@ -60,8 +61,11 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         Database::crd(),
         DatabaseClass::crd(),
         DatabaseImage::crd(),
+        link::DatabaseLink::crd(),
         DatabaseObject::crd(),
         DatabaseQuota::crd(),
+        link::LinkGrant::crd(),
+        link::LinkHalf::crd(),
         Operation::crd(),
         Rollout::crd(),
     ]

@@ -77,6 +77,9 @@ fn whatever_a_tenant_writes_is_bounded() {
         Operation::crd(),
         backlot_api::DatabaseQuota::crd(),
         backlot_api::Rollout::crd(),
+        backlot_api::link::DatabaseLink::crd(),
+        backlot_api::link::LinkGrant::crd(),
+        backlot_api::link::LinkHalf::crd(),
     ] {
         let crd = serde_json::to_value(crd).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];

@@ -30,9 +30,12 @@ pub struct Arguments {
     /// Highest level: 0 static, 1 one member, 2 three members, 3 backup, 4 upgrades, 5 links.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(0..=5))]
     level: u8,
-    /// Run these checks only, e.g. --only crash-loses-nothing,stops-in-its-time.
+    /// Run these checks only, e.g. --only crash-loses-nothing,stops-in-its-time; or those of a level, e.g. --only L5.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
+    /// Members of each of the two Databases of level 5. With fewer it is quicker, and proves less.
+    #[arg(long, default_value_t = 3, requires = "only")]
+    link_members: u32,
     /// A program that tests what only this engine has, with three members. Its arguments are their
     /// containers, the leader's first.
     #[arg(long)]
@@ -78,6 +81,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         agent: agent.path(),
         level: arguments.level,
         only: arguments.only.clone(),
+        link_members: arguments.link_members,
         extra,
         keep: arguments.keep,
         results,

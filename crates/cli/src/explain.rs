@@ -82,7 +82,7 @@ pub async fn print(client: Client, question: Question) -> Result<()> {
         ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
     }
     let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
-        "tls": manifest.tls, "accounts": manifest.accounts, "objects": manifest.objects});
+        "tls": manifest.tls, "accounts": manifest.accounts, "objects": manifest.objects, "links": manifest.links});
     let more = if question.part.is_none() {
         changes(manifest)
     } else {
@@ -108,6 +108,9 @@ fn changes(manifest: &Manifest) -> String {
         .iter()
         .map(|it| format!("Task {}: {}.", it.name, it.description));
     let tls = manifest.tls.iter().map(|_| "It has TLS.".to_owned());
+    let mirror = manifest
+        .mirror()
+        .map(|it| format!("A link mirrors it by {}.", it.mechanism));
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(
@@ -127,6 +130,7 @@ fn changes(manifest: &Manifest) -> String {
         .chain(ranges)
         .chain(tasks)
         .chain(tls)
+        .chain(mirror)
         .chain(grants)
         .chain(objects)
         .collect();

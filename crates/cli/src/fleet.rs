@@ -1,4 +1,4 @@
-//! `backlot fleet`: questions to the hub's view, and orders to its rollouts.
+//! `backlot fleet`: questions to the hub's view, and orders to its rollouts and links.
 
 use anyhow::{Result, bail, ensure};
 use backlot_api::Rollout;
@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cluster::{LOOK, News};
+use crate::link;
 use crate::table::{Output, table};
 
 /// Arguments of `backlot fleet`.
@@ -67,6 +68,13 @@ enum Command {
         /// `last`, `this`, or e.g. 2026-11.
         #[arg(long, value_parser = month)]
         month: Option<String>,
+    },
+    /// Show a link between two Databases, or switch it over.
+    Link {
+        /// Its name, as in kubectl get dblink.
+        name: String,
+        #[command(subcommand)]
+        verb: Option<link::Verb>,
     },
     /// Show what is left of a Rollout and what holds it up, or steer it.
     Rollout {
@@ -151,6 +159,9 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
             };
             let rows = all.iter().map(|it| (team(it), columns::usage(it)));
             output.print(&all, |_| named_table(&month, columns::USAGE, rows))
+        }
+        Some(Command::Link { name, verb }) => {
+            link::run(&Api::all(client), &name, verb, output).await
         }
         Some(Command::Rollout { name, verb }) => {
             ensure!(

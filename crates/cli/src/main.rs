@@ -10,6 +10,7 @@ mod dashboard;
 mod explain;
 mod fleet;
 mod kubectl;
+mod link;
 mod look;
 mod manifest;
 mod new_type;

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use backlot_api::database_class::{ClassVersion, DatabaseClassStatus, InspectedVersion};
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
 use backlot_standard::changes::{PointOfNoReturn, Resource};
-use backlot_standard::manifest::Manifest;
+use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -140,6 +140,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     }
     let mut ranges = manifest.upgrade.ranges.iter();
     let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
+    let mirrors = manifest.mirror().is_some();
     let declared = [
         (Verb::UpgradeStep, has_step),
         (Verb::Maintain, !manifest.maintenance.is_empty()),
@@ -153,6 +154,17 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             manifest.secrets.iter().any(|it| it.rotation.is_some()),
         ),
         (Verb::Object, !manifest.objects.is_empty()),
+        (Verb::LinkApply, mirrors),
+        (Verb::LinkSeed, mirrors),
+        (Verb::LinkStatus, mirrors),
+        (
+            Verb::LinkFollow,
+            mirrors && manifest.elections == Elections::Agent,
+        ),
+        (
+            Verb::Fence,
+            mirrors && manifest.elections == Elections::Agent,
+        ),
     ];
     let lacks = |(verb, is_needed): &(Verb, bool)| {
         *is_needed && !verbs.iter().any(|known| known == verb.name())

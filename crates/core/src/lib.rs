@@ -15,6 +15,7 @@ pub mod fleet;
 pub mod homes;
 pub mod keyring;
 pub mod ledger;
+pub mod link;
 pub mod names;
 pub mod plan;
 pub mod pods;

@@ -81,6 +81,11 @@ pub fn member_service(member: &str) -> String {
     format!("{member}-external")
 }
 
+/// Service through which the peer of a link comes. No Database or member has such a name.
+pub fn door(database: &str) -> String {
+    format!("{database}-link-cluster")
+}
+
 /// Secret with the cluster's keys, certificates and generated credentials.
 pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")

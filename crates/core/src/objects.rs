@@ -18,6 +18,7 @@ use crate::cluster::Group;
 use crate::credentials::Record;
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
+use crate::link::record::LinkRecord;
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
@@ -97,6 +98,7 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let secret = secret?;
     let key = is_bad::<Keyring>(secret, Keyring::ENTRY).then_some(Keyring::ENTRY);
     let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY));
+    let key = key.or(is_bad::<LinkRecord>(secret, LinkRecord::ENTRY).then_some(LinkRecord::ENTRY));
     let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
     let name = secret.name_any();
     let message = format!(

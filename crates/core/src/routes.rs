@@ -246,12 +246,17 @@ fn term(snapshot: &Snapshot, status: &MemberStatus) -> u64 {
         .unwrap_or(0)
 }
 
+/// The leader of a mirror is one, too.
 fn is_running_follower(status: &MemberStatus) -> bool {
+    let is_mirror = status
+        .link
+        .as_ref()
+        .is_some_and(|it| !it.link.role.takes_writes());
     status.engine.phase == EnginePhase::Running
         && status
             .role
             .as_ref()
-            .is_some_and(|role| role.role == Role::Follower)
+            .is_some_and(|role| role.role == Role::Follower || is_mirror && !role.writable)
 }
 
 fn write(

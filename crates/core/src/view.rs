@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
+use backlot_standard::link;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
 use backlot_standard::sealed::{OTHER, Sealed};
 use backlot_standard::tls::{self, Stage};
@@ -10,6 +11,7 @@ use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
+use crate::link::record::LinkRecord;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::wanted::Wanted;
 use crate::{credentials, exposure, names, origin, protection};
@@ -36,9 +38,12 @@ pub fn view(
         engine_name: wanted.engine_name.clone(),
         tls: keyring.as_ref().map(|it| it.view(stage)),
         accounts: ledger.accounts(),
-        sealed: (wanted.manifest.tls.is_some() || wanted.manifest.accounts.is_some())
-            .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
-            .flatten(),
+        link: LinkRecord::of(secret).map(|it| it.view),
+        sealed: (wanted.manifest.tls.is_some()
+            || wanted.manifest.mirror().is_some()
+            || wanted.manifest.accounts.is_some())
+        .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
+        .flatten(),
         rotation: secret.and_then(credentials::view),
         monitor: snapshot.operator.monitor.clone(),
         members,
@@ -64,6 +69,9 @@ fn seal(
     let secret = snapshot.objects.secret.as_ref()?;
     let mut files = ledger.files();
     files.extend(keyring.map(|it| (tls::DIRECTORY.to_owned(), it.files())));
+    files.extend(
+        LinkRecord::within(snapshot).and_then(|it| Some((link::DIRECTORY.to_owned(), it.files()?))),
+    );
     let present = members
         .iter()
         .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));

@@ -40,11 +40,23 @@ pub struct Promised {
 impl Stored {
     /// The only voter of a new group.
     pub fn founder(member: MemberId, durability: Durability, lease: Millis) -> Self {
+        Self::alone_since(1, member, durability, lease)
+    }
+
+    /// The only voter of a group that begins anew with this member's data: all others find that theirs has diverged. Only for a
+    /// group that takes no writes, since the others may have a leader until they hear of it.
+    #[must_use]
+    pub fn refounded(&self, member: MemberId, durability: Durability, lease: Millis) -> Self {
+        // Beyond elections that it has not heard of.
+        Self::alone_since(self.promised.epoch + 1000, member, durability, lease)
+    }
+
+    fn alone_since(epoch: Epoch, member: MemberId, durability: Durability, lease: Millis) -> Self {
         let register = Register {
-            epoch: 1,
+            epoch,
             revision: 1,
             leader: member,
-            term: 1,
+            term: epoch,
             voters: [member].into_iter().collect(),
             generation: 0,
             durability,
@@ -53,11 +65,11 @@ impl Stored {
         };
         Self {
             promised: Promised {
-                epoch: 1,
+                epoch,
                 to: Some(member),
             },
             register: Some(register),
-            chain: Chain::default().extended(1, 0),
+            chain: Chain::default().extended(epoch, 0),
             rebuilding: false,
             given_up: Position::default(),
         }

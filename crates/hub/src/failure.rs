@@ -1,9 +1,13 @@
 //! Why a request to the hub is not served.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt as _;
 use http::StatusCode;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 /// A status code, and words for people.
 #[derive(Clone, Debug)]
@@ -61,4 +65,13 @@ impl IntoResponse for Failure {
         let status = Json(self.status());
         (self.code, axum::Extension(self), status).into_response()
     }
+}
+
+/// What a site answers, unless it takes longer.
+pub(crate) fn in_time<T>(
+    patience: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> impl Future<Output = Result<T, Failure>> {
+    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, "its site does not answer");
+    timeout(patience, Box::pin(work)).map(move |it| it.map_err(late)?)
 }

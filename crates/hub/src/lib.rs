@@ -6,6 +6,7 @@
 //! Invariant: no site needs the hub. It stores no copy of a Database, and writes to sites only what a user could.
 
 pub mod api;
+pub mod links;
 pub mod meters;
 pub mod page;
 pub mod rollouts;
@@ -16,6 +17,7 @@ pub mod view;
 mod access;
 mod certificates;
 mod context;
+mod controllers;
 mod failure;
 mod https;
 mod metrics;

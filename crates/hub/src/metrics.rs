@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use backlot_api::Rollout;
+use backlot_api::link::DatabaseLink;
 use kube::ResourceExt as _;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -22,7 +23,12 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Gauges are made anew each time, so that none outlives its object.
-    pub fn text(&self, view: &View, rollouts: &[Arc<Rollout>]) -> String {
+    pub fn text(
+        &self,
+        view: &View,
+        rollouts: &[Arc<Rollout>],
+        links: &[Arc<DatabaseLink>],
+    ) -> String {
         let [sites, databases, halted]: [Family<Labels, Gauge>; 3] = Default::default();
         for site in view.sites.all() {
             let is_connected = site.status.as_ref().is_some_and(|it| it.connected);
@@ -49,9 +55,33 @@ impl Metrics {
         registry.register("databases", "Databases by site and health", databases);
         registry.register("rollout_halted", "Whether a Rollout needs a person", halted);
         registry.register("site_requests", "Requests to sites", self.requests.clone());
+        register_links(&mut registry, links);
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = encode(&mut text, &registry);
         text
     }
+}
+
+fn register_links(registry: &mut Registry, links: &[Arc<DatabaseLink>]) {
+    let [ready, risk, lag]: [Family<Labels, Gauge>; 3] = Default::default();
+    for link in links {
+        let (labels, status) = (
+            vec![("link", link.name_any())],
+            link.status.clone().unwrap_or_default(),
+        );
+        ready.get_or_create(&labels).set(status.is("Ready").into());
+        risk.get_or_create(&labels)
+            .set(status.is("SplitBrainRisk").into());
+        if let Some(seconds) = status.lag.and_then(|it| it.seconds?.try_into().ok()) {
+            lag.get_or_create(&labels).set(seconds);
+        }
+    }
+    registry.register("link_ready", "Whether a link's data moves", ready);
+    registry.register(
+        "link_split_brain_risk",
+        "Whether both ends may take writes",
+        risk,
+    );
+    registry.register("link_lag_seconds", "How far a mirror is behind", lag);
 }

@@ -10,20 +10,18 @@ use backlot_api::fleet::Address;
 use backlot_api::rollout::{RolloutSpec, Target};
 use backlot_api::{Database, DatabaseClass, Rollout};
 use backlot_core::fleet::rollout::{self, DryRun, Edit, Step, Values};
-use backlot_kubeio::cache::{self, Cache, Grouping, Key, Rules};
-use backlot_kubeio::controller::{Controller, work};
-use backlot_kubeio::queue::{Queue, Rank};
+use backlot_kubeio::cache::{Cache, Key};
+use backlot_kubeio::controller::Controller;
 use backlot_plan::{Inspections, plan};
 use futures::future::join_all;
-use futures::{FutureExt as _, StreamExt as _, stream};
-use http::StatusCode;
+use futures::{StreamExt as _, stream};
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::runtime::watcher::Config;
 use kube::{Api, ResourceExt as _};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::context::Hub;
-use crate::failure::Failure;
+use crate::controllers;
+use crate::failure::{Failure, in_time};
 
 const WORKERS: usize = 4;
 const DRY_RUNS_AT_ONCE: usize = 16;
@@ -36,30 +34,10 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Carries out Rollouts from now on; answers their cache.
 pub fn start(hub: &Arc<Hub>) -> Arc<Cache<Rollout>> {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
-    let queue = Arc::new(Queue::new(|_| Rank::Urgent));
-    let controller = Arc::new(Rollouts {
+    controllers::start(&hub.client, WORKERS, |cache| Rollouts {
         hub: Arc::clone(hub),
-        cache: Arc::clone(&cache),
-    });
-    for _ in 0..WORKERS {
-        let (_, no_leader) = tokio::sync::watch::channel(None);
-        tokio::spawn(work(
-            Arc::clone(&controller),
-            Arc::clone(&queue),
-            no_leader,
-            |_| {},
-        ));
-    }
-    let touched = move |key| queue.touch_paced(&key);
-    tokio::spawn(cache::keep(
-        Api::all(hub.client.clone()),
-        String::new(),
-        Config::default(),
-        Arc::clone(&cache),
-        touched,
-    ));
-    cache
+        cache,
+    })
 }
 
 struct Rollouts {
@@ -95,7 +73,12 @@ impl Controller for Rollouts {
                     .await?,
             );
         }
-        let outcomes = join_all(edits.iter().map(|edit| in_time(write(&self.hub, edit)))).await;
+        let outcomes = join_all(
+            edits
+                .iter()
+                .map(|edit| in_time(PATIENCE, write(&self.hub, edit))),
+        )
+        .await;
         for (edit, outcome) in edits.iter().zip(outcomes) {
             if let Err(failure) = outcome {
                 tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "not edited; it is tried again");
@@ -128,7 +111,7 @@ async fn decide(hub: &Hub, rollout: &Rollout) -> Step {
 
 async fn ask(hub: &Hub, spec: &RolloutSpec, target: Target) -> (Address, DryRun) {
     let address = target.address.clone();
-    let answer = in_time(dry_run(hub, spec, target))
+    let answer = in_time(PATIENCE, dry_run(hub, spec, target))
         .await
         .unwrap_or_else(|failure| match failure.code.as_u16() {
             400 | 403 | 404 | 422 => DryRun::Refused(failure.message),
@@ -194,11 +177,4 @@ async fn write(hub: &Hub, edit: &Edit) -> Result<(), Failure> {
 
 fn writer() -> PatchParams {
     PatchParams::apply("backlot-rollout")
-}
-
-fn in_time<T>(
-    work: impl Future<Output = Result<T, Failure>>,
-) -> impl Future<Output = Result<T, Failure>> {
-    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, "its site does not answer");
-    timeout(PATIENCE, Box::pin(work)).map(move |it| it.map_err(late)?)
 }

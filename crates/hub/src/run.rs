@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 
 use crate::context::Hub;
 use crate::settings::Settings;
-use crate::{api, certificates, https, meters, page, rollouts, sites};
+use crate::{api, certificates, https, links, meters, page, rollouts, sites};
 
 const API_PORT: u16 = 6443;
 const DIAL_IN_PORT: u16 = 7443;
@@ -36,6 +36,7 @@ pub async fn run(mut config: Config, settings: Settings) -> anyhow::Result<()> {
 
     tokio::spawn(meters::keep(Arc::clone(&hub)));
     let rollouts = rollouts::start(&hub);
+    let links = links::start(&hub);
     tokio::spawn(https::serve(
         listen(API_PORT).await?,
         tls.front_proxy,
@@ -46,7 +47,8 @@ pub async fn run(mut config: Config, settings: Settings) -> anyhow::Result<()> {
         let page = page::app(&hub, with_deadlines(&config.try_into()?));
         tokio::spawn(https::serve(listen(PAGE_PORT).await?, tls.public, page));
     }
-    let metrics = move || std::future::ready(hub.metrics.text(&hub.view, &rollouts.all()));
+    let metrics =
+        move || std::future::ready(hub.metrics.text(&hub.view, &rollouts.all(), &links.all()));
     let plain = Router::new()
         .route("/healthz", get("ok"))
         .route("/metrics", get(metrics));

@@ -5,10 +5,12 @@
 //! more is noted before it is told, what takes away is noted after it is done.
 
 use backlot_election::{Durability, MemberId, Order, View};
+use backlot_standard::link::LinkRole;
 use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::request::{Member, MemberState};
 use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, GroupView};
+use serde::{Deserialize, Serialize};
 
 /// The member as the election knows it; `None` until its volume is known.
 pub fn id(ordinal: u32, incarnation: &str) -> Option<MemberId> {
@@ -48,6 +50,29 @@ pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
     }
 }
 
+/// How an elected member leads, by its cluster's link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lead {
+    /// It takes writes.
+    #[default]
+    Writing,
+    /// It passes on what the peer writes.
+    Mirroring,
+    /// Its data stands still.
+    Fenced,
+}
+
+impl Lead {
+    /// In a cluster with this role.
+    pub fn of(role: Option<LinkRole>) -> Self {
+        match role {
+            None | Some(LinkRole::Writer | LinkRole::Unlinked) => Self::Writing,
+            Some(LinkRole::Mirror) => Self::Mirroring,
+            Some(LinkRole::Fenced | LinkRole::Seeding) => Self::Fenced,
+        }
+    }
+}
+
 /// Everything that the next act depends on.
 #[derive(Clone, Copy, Debug)]
 #[expect(
@@ -59,6 +84,10 @@ pub struct Facts<'a> {
     pub order: &'a Order,
     /// The order that the present run of the engine may be under.
     pub under: &'a Order,
+    /// How it is to lead, if it does.
+    pub lead: Lead,
+    /// How it may lead under that order.
+    pub led: Lead,
     /// Whether it has become what that order says.
     pub is_done: bool,
     /// Whether there is a process of the engine, or one was asked for.
@@ -103,7 +132,11 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
         (Order::Lead { term, .. }, Order::Lead { term: present, .. }) => term == present,
         _ => false,
     };
-    let may_take_writes = matches!(under, Order::Lead { .. }) || facts.writable == Some(true);
+    let (leads, is_to_write) = (
+        matches!(under, Order::Lead { .. }),
+        facts.lead == Lead::Writing,
+    );
+    let may_take_writes = leads && facts.led == Lead::Writing || facts.writable == Some(true);
     let take_away = |verb, able| {
         if able && facts.running {
             Act::Call(verb)
@@ -111,11 +144,15 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
             Act::Stop
         }
     };
-    if may_take_writes && !same_term {
+    if may_take_writes && !(same_term && is_to_write) {
         return take_away(Verb::Demote, facts.can_demote);
     }
+    if leads && !same_term {
+        return take_away(Verb::Fence, facts.can_fence);
+    }
     // Somebody else may have told it to take no more writes.
-    let was_deposed = matches!(order, Order::Lead { .. }) && facts.writable == Some(false);
+    let was_deposed =
+        leads && (facts.led != facts.lead || is_to_write && facts.writable == Some(false));
     if order == under && facts.is_done && !was_deposed {
         return Act::Done;
     }
@@ -127,7 +164,8 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
         Order::Follow { .. } if facts.needs_copy => Act::Stop,
         _ if !facts.running => Act::Wait,
         Order::Follow { .. } => Act::Call(Verb::Follow),
-        Order::Lead { .. } => Act::Call(Verb::Promote),
+        Order::Lead { .. } if is_to_write => Act::Call(Verb::Promote),
+        Order::Lead { .. } => Act::Call(Verb::LinkFollow),
     }
 }
 
@@ -207,6 +245,8 @@ mod tests {
             next_act(&Facts {
                 order,
                 under: &self.under,
+                lead: Lead::Writing,
+                led: Lead::Writing,
                 is_done: self.is_done,
                 alive: self.alive,
                 running: self.running,
@@ -300,6 +340,66 @@ mod tests {
         assert_eq!(engine.next(order, true), Act::Done);
         engine.writable = false;
         assert_eq!(engine.next(order, true), Act::Call(Verb::Promote));
+    }
+
+    #[test]
+    fn a_leader_takes_writes_only_while_its_link_lets_it() {
+        use Lead::{Fenced, Mirroring, Writing};
+        let orders = orders();
+        let (leading, fence) = (&orders[4], &Order::Fence);
+        for (under, led, writable, order, lead, act) in [
+            // The promotion may have taken effect, whatever the engine said before.
+            (leading, Writing, false, leading, Fenced, Act::Stop),
+            (leading, Mirroring, true, leading, Mirroring, Act::Stop),
+            (
+                fence,
+                Writing,
+                false,
+                leading,
+                Mirroring,
+                Act::Call(Verb::LinkFollow),
+            ),
+            (
+                leading,
+                Fenced,
+                false,
+                leading,
+                Mirroring,
+                Act::Call(Verb::LinkFollow),
+            ),
+            (leading, Mirroring, false, leading, Mirroring, Act::Done),
+            (
+                leading,
+                Mirroring,
+                false,
+                leading,
+                Writing,
+                Act::Call(Verb::Promote),
+            ),
+            (
+                leading,
+                Mirroring,
+                false,
+                &orders[1],
+                Mirroring,
+                Act::Call(Verb::Fence),
+            ),
+        ] {
+            let facts = Facts {
+                order,
+                under,
+                lead,
+                led,
+                is_done: true,
+                alive: true,
+                running: true,
+                writable: Some(writable),
+                can_demote: false,
+                can_fence: true,
+                needs_copy: false,
+            };
+            assert_eq!(next_act(&facts), act, "{facts:?}");
+        }
     }
 
     #[test]

@@ -89,6 +89,8 @@ pub struct Facts<'a> {
     pub can_clone: bool,
     /// Whether members that elect want the data replaced by a copy of their leader's.
     pub needs_copy: bool,
+    /// Whether a link wants the data replaced, with the engine stopped.
+    pub needs_seed: bool,
     /// Engine state that `found` needs; `None` when the image has no such verb.
     pub found_needs: Option<EngineState>,
     /// Whether `found` was done on this volume.
@@ -122,6 +124,7 @@ impl<'a> Facts<'a> {
             data: None,
             can_clone: false,
             needs_copy: false,
+            needs_seed: false,
             found_needs: None,
             found_done: false,
             awaits_promotion: false,
@@ -143,6 +146,8 @@ pub enum Step {
     Prepare,
     /// Fill the volume from another member.
     Clone,
+    /// Fill it from the peer of a link.
+    Seed,
     /// Render and start.
     Start {
         /// As part of the founding.
@@ -272,6 +277,9 @@ fn tend(facts: &Facts<'_>) -> Step {
     if let Some(why) = facts.unwell {
         return Step::Stop(why);
     }
+    if facts.needs_seed {
+        return Step::Stop("its link replaces its data");
+    }
     if facts.up && !facts.post_started {
         return facts.pause.map_or(Step::PostStart, Step::Pause);
     }
@@ -291,6 +299,9 @@ fn start(facts: &Facts<'_>) -> Step {
     }
     if let Some(pause) = facts.pause {
         return Step::Pause(pause);
+    }
+    if facts.needs_seed {
+        return Step::Seed;
     }
     let Some(data) = facts.data else {
         return Step::Prepare;

@@ -56,9 +56,13 @@ fn name(step: &Step) -> String {
         Step::Start { founding: true } => "start founding".to_owned(),
         Step::Start { founding: false } => "start".to_owned(),
         Step::RunStopped(verb) => format!("run {}", verb.name()),
-        Step::Prepare | Step::Clone | Step::PostStart | Step::Found | Step::Finish | Step::Exit => {
-            format!("{step:?}").to_lowercase()
-        }
+        Step::Prepare
+        | Step::Seed
+        | Step::Clone
+        | Step::PostStart
+        | Step::Found
+        | Step::Finish
+        | Step::Exit => format!("{step:?}").to_lowercase(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: what is held belongs to this cluster, and is never older than what was held before,
 //! neither by generation nor by the operator's epoch.
 
+use backlot_standard::link::LinkView;
 use backlot_standard::view::ClusterView;
 
 /// Why a view is refused.
@@ -38,6 +39,9 @@ pub enum Refusal {
         /// Highest epoch seen.
         seen: u64,
     },
+    /// It knows less of the link than the one held.
+    #[error("it is behind epoch {0} of the link; the Secret was lost or restored (docs/links.md)")]
+    OldLink(u64),
     /// Same generation as the one held, different content.
     #[error("another view of the same generation {0} is held")]
     Different(u64),
@@ -56,6 +60,13 @@ pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     Ok(view)
 }
 
+/// Whether what a view says of the link may replace what is held. An operator whose objects were restored from a backup gives
+/// new numbers to old decisions.
+pub fn may_follow(new: Option<&LinkView>, held: &LinkView) -> bool {
+    let age = |it: &LinkView| (it.serial, it.link.epoch);
+    new.map_or(held.link.role.takes_writes(), |new| age(new) >= age(held))
+}
+
 /// Compares a view with the one held and the highest epoch seen.
 pub fn compare(
     new: &ClusterView,
@@ -67,6 +78,12 @@ pub fn compare(
             given: new.operator_epoch,
             seen: seen_epoch,
         });
+    }
+    if let Some(link) = held
+        .and_then(|it| it.link.as_ref())
+        .filter(|it| !may_follow(new.link.as_ref(), it))
+    {
+        return Err(Refusal::OldLink(link.link.epoch));
     }
     match held {
         Some(held) if new.generation < held.generation => Err(Refusal::Older {

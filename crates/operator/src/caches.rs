@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use backlot_api::link::{LinkGrant, LinkHalf};
 use backlot_api::tls_route::TlsRoute;
 use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
@@ -59,6 +60,10 @@ pub struct Caches {
     pub accounts: Arc<Cache<Account>>,
     /// Objects that people declare within Databases.
     pub declared: Arc<Cache<DatabaseObject>>,
+    /// Halves of links, named like their Databases.
+    pub link_halves: Arc<Cache<LinkHalf>>,
+    /// So are grants.
+    pub link_grants: Arc<Cache<LinkGrant>>,
     /// Secrets of others that are lent to Accounts, by the Account's name.
     pub lent: Arc<Cache<Secret>>,
     /// Backups, by Database. Databases do not wait for them either, nor for what follows.
@@ -106,6 +111,8 @@ impl Default for Caches {
             operations: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
             declared: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            link_halves: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            link_grants: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             lent: Cache::new(
                 Rules::whole(Grouping::Label(labels::ACCOUNT)).slimmed(accounts::slim_lent),
             ),
@@ -146,6 +153,17 @@ impl Caches {
         let has = |scope| {
             [self.accounts.first_list(scope), self.lent.first_list(scope)]
                 == [FirstList::Arrived; 2]
+        };
+        self.know(namespace) && (has("") || has(namespace))
+    }
+
+    /// Whether all is known of the links in a namespace, too.
+    pub fn know_links(&self, namespace: &str) -> bool {
+        let has = |scope| {
+            [
+                self.link_halves.first_list(scope),
+                self.link_grants.first_list(scope),
+            ] == [FirstList::Arrived; 2]
         };
         self.know(namespace) && (has("") || has(namespace))
     }

@@ -17,6 +17,7 @@ pub mod class;
 pub mod connection;
 pub mod context;
 pub mod declared;
+pub mod links;
 pub mod metrics;
 pub mod pki;
 pub mod protection;

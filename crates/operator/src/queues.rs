@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use backlot_api::Database;
-use backlot_kubeio::cache::Key;
+use backlot_api::link::LinkHalf;
+use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::queue::{Queue, Rank};
 use backlot_standard::request::MemberState;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::caches::Caches;
+
+/// For so long after a decision about their link, members are heard at once.
+const DECISION: SignedDuration = SignedDuration::from_secs(30);
 
 /// The queues that news go to.
 #[derive(Clone)]
@@ -18,8 +23,10 @@ pub struct Queues {
     pub(crate) operations: Arc<Queue>,
     pub(crate) accounts: Arc<Queue>,
     pub(crate) declared: Arc<Queue>,
+    pub(crate) links: Arc<Queue>,
     pub(crate) protection: Arc<Queue>,
     pub(crate) stores: Arc<Queue>,
+    halves: Arc<Cache<LinkHalf>>,
 }
 
 impl Queues {
@@ -34,7 +41,9 @@ impl Queues {
             operations: Arc::new(Queue::new(|_| Rank::Urgent)),
             accounts: Arc::new(Queue::new(|_| Rank::Urgent)),
             declared: Arc::new(Queue::new(|_| Rank::Urgent)),
+            links: Arc::new(Queue::new(|_| Rank::Urgent)),
             protection: Arc::new(Queue::new(|_| Rank::Urgent)),
+            halves: Arc::clone(&caches.link_halves),
             stores: Arc::new(Queue::new(|_| Rank::Urgent)),
         }
     }
@@ -50,6 +59,20 @@ impl Queues {
         self.databases.touch_paced(key);
         self.routes.touch_paced(key);
         self.accounts.touch_paced(key);
+        let Some(half) = self.halves.get(key) else {
+            return;
+        };
+        // Writes stand still until the hub hears it, and clients until their route is written.
+        if Timestamp::now()
+            .duration_since(half.spec.decision.since.0)
+            .abs()
+            < DECISION
+        {
+            self.links.touch(key);
+            self.routes.touch(key);
+        } else {
+            self.links.touch_paced(key);
+        }
     }
 }
 

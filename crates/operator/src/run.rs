@@ -28,6 +28,7 @@ use crate::caches::Caches;
 use crate::class::{Classes, Inspector};
 use crate::context::{LostImages, Operator};
 use crate::declared::Declared;
+use crate::links::Links;
 use crate::metrics::Metrics;
 use crate::protection::{Protection, Stores, restored};
 use crate::queues::Queues;
@@ -167,6 +168,13 @@ fn start_controllers(
     );
     let declared = Declared(Arc::clone(operator));
     start(declared, 2, &queues.declared, leadership, metrics);
+    start(
+        Links(Arc::clone(operator)),
+        4,
+        &queues.links,
+        leadership,
+        metrics,
+    );
     let look_at = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
         let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
         tokio::spawn(touch_when_leading(
@@ -179,6 +187,9 @@ fn start_controllers(
     look_at(&queues.classes, |it| it.classes.keys());
     look_at(&queues.operations, |it| it.operations.keys());
     look_at(&queues.declared, |it| it.declared.keys());
+    look_at(&queues.links, |it| {
+        [it.link_halves.keys(), it.databases.keys()].concat()
+    });
     look_at(&queues.accounts, |it| {
         [it.accounts.keys(), it.databases.keys()].concat()
     });
@@ -393,9 +404,25 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     watch_kind(client, scope, Config::default(), &caches.declared, declared);
     let labelled = Config::default().labels(labels::ACCOUNT);
     watch_kind(client, scope, labelled, &caches.lent, lent);
-    let both = touching(&[&queues.databases, &queues.accounts]);
-    watch_kind(client, scope, ours.clone(), &caches.secrets, both);
-    watch_kind(client, scope, ours.clone(), &caches.services, one());
+    let linked = || touching(&[&queues.links]);
+    watch_kind(
+        client,
+        scope,
+        Config::default(),
+        &caches.link_halves,
+        linked(),
+    );
+    watch_kind(
+        client,
+        scope,
+        Config::default(),
+        &caches.link_grants,
+        linked(),
+    );
+    let readers = touching(&[&queues.databases, &queues.accounts, &queues.links]);
+    watch_kind(client, scope, ours.clone(), &caches.secrets, readers);
+    let doors = touching(&[&queues.databases, &queues.links]);
+    watch_kind(client, scope, ours.clone(), &caches.services, doors);
     watch_kind(client, scope, ours.clone(), &caches.budgets, one());
     watch_kind(client, scope, ours, &caches.policies, one());
 }

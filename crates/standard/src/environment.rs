@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::link::Link;
 use crate::request::{Member, Request};
 
 /// The scalars of `request`, by variable. The caller adds `DB_REQUEST`, `DB_RESULT`, `DB_SCRATCH`,
@@ -70,6 +71,7 @@ pub fn scalars(request: &Request) -> Vec<(String, String)> {
     names_of(&mut all, "LEADER", member(request.intent.leader.as_deref()));
     names_of(&mut all, "SUBJECT", member(request.subject.as_deref()));
     names_of(&mut all, "VIA", member(request.via.as_deref()));
+    link_of(&mut all, request.link.as_ref());
     for (name, bytes) in &request.resources.volumes {
         let name = upper_snake(name).replace('-', "_");
         all.push((format!("DB_VOLUME_BYTES_{name}"), bytes.to_string()));
@@ -173,6 +175,16 @@ pub fn settings(request: &Request) -> String {
             let _ = writeln!(lines, "{}", fields.join("\t"));
             lines
         })
+}
+
+fn link_of(all: &mut Vec<(String, String)>, link: Option<&Link>) {
+    let link = serde_json::json!(link);
+    for field in ["id", "role", "epoch", "serves", "token"] {
+        all.push((
+            format!("DB_LINK_{}", upper_snake(field)),
+            param(&link[field]).unwrap_or_default(),
+        ));
+    }
 }
 
 fn names_of(all: &mut Vec<(String, String)>, prefix: &str, member: Option<&Member>) {

@@ -25,6 +25,10 @@ pub const VERBS_DIR: &str = "/db/verbs";
 pub const AGENT_PORT: u16 = 7443;
 /// TCP port on which the agent serves metrics, to the monitor that the view names and to nobody else.
 pub const METRICS_PORT: u16 = AGENT_PORT + 1;
+/// TCP port on which the agent lets in the peer of a link.
+pub const DOOR_PORT: u16 = AGENT_PORT + 2;
+/// TCP port on the loopback network from which the agent carries connections to that peer.
+pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
 
 /// Environment variables that the pod template gives the agent; everything else comes with the
 /// cluster view.

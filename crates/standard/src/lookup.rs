@@ -8,6 +8,11 @@ use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
+    /// How it mirrors, if it can.
+    pub fn mirror(&self) -> Option<&crate::link::Mirror> {
+        self.links.as_ref()?.mirror.as_ref()
+    }
+
     /// Whether the image is written for this version of the standard or a later minor one, so that
     /// what came with it may be asked of the image.
     pub fn is_written_for(&self, standard: &str) -> bool {

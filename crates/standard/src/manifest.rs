@@ -67,6 +67,9 @@ pub struct Manifest {
     /// Kinds of objects that people may declare, by the engine's word for them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, crate::objects::ObjectKind>,
+    /// Links to other clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub links: Option<crate::link::Links>,
     /// Limits of a start.
     #[serde(default)]
     pub startup: Startup,

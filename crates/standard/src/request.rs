@@ -66,6 +66,9 @@ pub struct Request {
     /// Every account.
     #[serde(default)]
     pub accounts: Vec<Account>,
+    /// The link; absent where the cluster never had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<crate::link::Link>,
     /// Why the verb is called.
     pub reason: Reason,
     /// The verb's own parameters.

@@ -72,6 +72,9 @@ pub struct MemberStatus {
     /// Its spool, while the engine fills one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
+    /// Its link, if its view has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<crate::link::LinkReport>,
     /// What keeps the member from going on, when something does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,

@@ -56,6 +56,10 @@ verbs! {
     Restore = "restore": "Read a backup from standard input.",
     Verify = "verify": "Check all data of a cluster that was restored.",
     RotateLog = "rotate-log": "End the present segment of the log, so that it can be stored.",
+    LinkApply = "link-apply": "Bring the engine to its part in a link.",
+    LinkFollow = "link-follow": "elections: agent. Lead without taking writes.",
+    LinkSeed = "link-seed": "Replace the data by what a mirror begins with.",
+    LinkStatus = "link-status": "Polled: whether a link's data moves, and where it ends.",
     UpgradePlan = "upgrade-plan": "Pure: ordered steps of an upgrade.",
     UpgradeStep = "upgrade-step": "After all members run a new version: have the cluster use its formats.",
 }
@@ -72,6 +76,8 @@ pub enum Lane {
     Data,
     /// Leader changes; pre-empts `data`.
     Election,
+    /// Reads that may wait for the peer of a link.
+    Link,
 }
 
 /// What the engine's process must be doing when a verb is called.
@@ -181,7 +187,10 @@ impl Verb {
                 rule(Lifecycle, Running, RunsOn::Every, 60, false)
             }
             Verb::Object => rule(Lifecycle, Running, RunsOn::Any, 8, false),
-
+            Verb::LinkApply => rule(Lifecycle, Running, RunsOn::Every, 30, false),
+            Verb::LinkFollow => rule(Election, Running, Leader, 30, false),
+            Verb::LinkSeed => rule(Data, Stopped, Self_, 86_400, false),
+            Verb::LinkStatus => rule(Lane::Link, Running, RunsOn::Every, 10, false),
             Verb::Recover => rule(Lifecycle, Stopped, Self_, 120, false),
             Verb::Maintain => rule(Data, Running, Self_, 600, true),
             Verb::Backup | Verb::Verify => rule(Data, Running, Self_, 86_400, false),

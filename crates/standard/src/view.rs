@@ -56,7 +56,10 @@ pub struct ClusterView {
     /// Accounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<Account>,
-    /// Keys and passwords of both.
+    /// The link; absent where the cluster never had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<crate::link::LinkView>,
+    /// Keys and passwords of these three.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
     /// The step of a rotation that members are to confirm.

@@ -110,6 +110,7 @@ fn the_result_schema_is_fresh_and_describes_every_output() {
         generator.subschema_for::<CanDisruptOutput>();
         generator.subschema_for::<ReconfigureOutput>();
         generator.subschema_for::<backlot_standard::accounts::AccountOutput>();
+        generator.subschema_for::<backlot_standard::link::LinkOutput>();
         generator.subschema_for::<backlot_standard::objects::ObjectOutput>();
         generator.subschema_for::<BackupOutput>();
         generator.subschema_for::<RotateLogOutput>();

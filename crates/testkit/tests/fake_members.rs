@@ -45,6 +45,7 @@ impl Bench {
             tls: None,
             accounts: vec![],
             sealed: None,
+            link: None,
             rotation: None,
             monitor: None,
             engine_name: "x-1".to_owned(),

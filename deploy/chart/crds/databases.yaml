@@ -1312,6 +1312,59 @@ spec:
                 description: Member that takes writes, when there is just one.
                 nullable: true
                 type: string
+              link:
+                description: Its link to another Database; kubectl get linkhalf says more.
+                nullable: true
+                properties:
+                  copy:
+                    description: Whether it holds the peer's data, and has taken no write since.
+                    type: boolean
+                  name:
+                    description: Its name at the hub.
+                    type: string
+                  peer:
+                    description: The other Database.
+                    properties:
+                      name:
+                        description: Its name there.
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                      namespace:
+                        description: Its namespace.
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                      site:
+                        description: Its site.
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - name
+                    - namespace
+                    - site
+                    type: object
+                  role:
+                    description: What this one is told to be.
+                    enum:
+                    - Writer
+                    - Fenced
+                    - Seeding
+                    - Mirror
+                    - Unlinked
+                    type: string
+                  seededAt:
+                    description: When its data was last replaced; earlier backups are of other data.
+                    format: date-time
+                    nullable: true
+                    type: string
+                required:
+                - copy
+                - name
+                - peer
+                - role
+                type: object
               members:
                 default: 0
                 description: Members that are part of the engine's membership.

@@ -349,9 +349,13 @@ spec:
                       type: integer
                     name:
                       description: Its name there.
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     namespace:
                       description: Its namespace.
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     phase:
                       description: How far it is.
@@ -380,6 +384,8 @@ spec:
                       type: string
                     site:
                       description: Its site.
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     uid:
                       description: 'Its UID: another Database of the same name is left alone.'

@@ -2,8 +2,11 @@
 Backlot's label only; what it writes is narrowed further by admission.yaml. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
-  resources: [accounts, databaseobjects, databasequotas, databases, operations]
+  resources: [accounts, databaseobjects, databasequotas, databases, linkgrants, operations]
   verbs: [list, watch]
+- apiGroups: [backlot.dev]
+  resources: [linkhalves]
+  verbs: [list, watch, create, patch, delete]
 - apiGroups: [backlot.dev]
   resources: [backups]
   verbs: [list, watch, create, delete]
@@ -77,7 +80,7 @@ rules:
   resources: [accounts, databaseobjects]
   verbs: [patch]
 - apiGroups: [backlot.dev]
-  resources: [accounts/status, backups/status, backupstores/status, databaseobjects/status, databases/status, operations/status]
+  resources: [accounts/status, backups/status, backupstores/status, databaseobjects/status, databases/status, linkhalves/status, operations/status]
   verbs: [update]
 - apiGroups: [backlot.dev]
   resources: [databases/finalizers]

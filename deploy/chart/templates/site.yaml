@@ -21,6 +21,8 @@ rules:
 - {apiGroups: [""], resources: [events], verbs: [list]}
 {{- if eq .Values.site.access "Edit" }}
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
+# A half does nothing without the owner's LinkGrant.
+- {apiGroups: [backlot.dev], resources: [linkhalves], verbs: [get, create, update]}
 # For plans.
 - {apiGroups: [backlot.dev], resources: [databasequotas], verbs: [list]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}

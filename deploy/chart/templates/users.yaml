@@ -9,7 +9,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databasequotas, databases, databases/status, databases/scale, operations, operations/status]
+  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databasequotas, databases, databases/status, databases/scale, linkgrants, linkhalves, operations, operations/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -21,8 +21,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, backups, databaseobjects, databases, databases/scale, operations]
+  resources: [accounts, backups, databaseobjects, databases, databases/scale, linkgrants, operations]
   verbs: [create, update, patch, delete, deletecollection]
+# Takes a Database out of its link, also while the hub is gone.
+- {apiGroups: [backlot.dev], resources: [linkhalves], verbs: [delete]}
 ---
 # Classes and stores belong to no namespace, so that no role within one can show them. They name
 # images, buckets, and Secrets without their content.

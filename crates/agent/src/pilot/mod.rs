@@ -12,6 +12,7 @@ pub mod elections;
 pub mod engine;
 pub mod identity;
 pub mod image;
+pub mod link;
 pub mod marks;
 pub mod spool;
 pub mod state;
@@ -156,8 +157,13 @@ impl Pilot {
 
     /// Waits until the election wants something else of the engine than `order`.
     pub async fn another_order(&self, order: Option<&Order>) {
+        self.until(|state| state.election.as_ref() != order).await;
+    }
+
+    /// Waits until the state is so.
+    pub async fn until(&self, holds: impl Fn(&State) -> bool) {
         let mut changed = self.changed.subscribe();
-        while self.state.borrow().election.as_ref() == order {
+        while !holds(&self.state.borrow()) {
             if changed.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -322,6 +328,8 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     tokio::task::spawn_local(reactions::configure(pilot.clone()));
     tokio::task::spawn_local(accounts::keep(pilot.clone()));
     tokio::task::spawn_local(rotation::keep(pilot.clone()));
+    tokio::task::spawn_local(link::tend::keep(pilot.clone()));
+    tokio::task::spawn_local(link::keep_tunnel(pilot.clone()));
     tokio::task::spawn_local(api::monitor::serve(pilot.clone()));
     pilot.keeper.send(ToKeeper::Ready);
     let identity: [(&str, &dyn std::fmt::Display); 2] =
@@ -383,6 +391,7 @@ fn load_state(
         promises: None,
         copied_in: read_own(ours, &directory, state::COPIED_IN),
         view,
+        link: state::LinkState::of(read_own(ours, &directory, state::SEEDED)),
         view_unsaved: false,
         volume,
         history: marks::history(&directory, ours),

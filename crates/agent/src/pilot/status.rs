@@ -6,8 +6,10 @@ use std::fs::File;
 use std::io::Read;
 
 use backlot_member::config::Listeners;
+use backlot_member::election::Lead;
 use backlot_member::volume::Volume;
 use backlot_standard::operation::OperationReport;
+use backlot_standard::result::Role;
 use backlot_standard::status::{AgentBuild, ConfigStatus, EngineStatus, MemberStatus};
 
 use ring::digest::{Context, SHA256};
@@ -97,6 +99,10 @@ impl Pilot {
                 let mut role = fresh(state.role.as_ref(), manifest)?.clone();
                 // The engine's own count of its leaders may be any.
                 role.term = (state.register.as_ref()).map_or(role.term, |known| Some(known.term));
+                // To its engine the leader of a mirror is a follower.
+                if state.has_taken_lead() && state.session.lead != Lead::Writing {
+                    role.role = Role::Leader;
+                }
                 Some(role)
             }),
             election: state.election_status(&self.member.id),
@@ -110,6 +116,7 @@ impl Pilot {
                 .collect(),
             restored: state.history.restored,
             log: state.log,
+            link: state.link_report(),
             blocked: state.blocked.clone().or_else(|| state.no_vote.clone()),
             operations: self.recent_operations(),
         }

@@ -447,6 +447,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         tls: None,
         accounts: vec![],
         sealed: None,
+        link: None,
         rotation: None,
         monitor: None,
         engine_name: "orders-1".to_owned(),

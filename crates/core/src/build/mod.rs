@@ -27,7 +27,7 @@ pub(crate) use pod::{container_security, pod_security, resources};
 pub(crate) use secret::empty_order;
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
 pub use service::{Endpoint, budget, services, slice};
-pub(crate) use service::{has_leader, member_service, tls_route};
+pub(crate) use service::{door, has_leader, member_service, tls_route};
 pub use volume::claim;
 
 /// Kinds of objects that the operator writes.

@@ -2,7 +2,7 @@
 //! rest. Many engines let whoever reaches a peer port rewrite the data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
-use backlot_standard::layout::{AGENT_PORT, METRICS_PORT};
+use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, METRICS_PORT};
 use backlot_standard::manifest::{Port, PortPurpose};
 use serde_json::{Value, json};
 
@@ -29,6 +29,13 @@ pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
                 .monitor
                 .iter()
                 .map(|_| json!({"port": METRICS_PORT, "protocol": "TCP"})),
+        )
+        // Agents listen there only for a link, and to its key.
+        .chain(
+            wanted
+                .manifest
+                .mirror()
+                .map(|_| json!({"port": DOOR_PORT, "protocol": "TCP"})),
         )
         .collect();
     // To Kubernetes an empty list of ports means every port.

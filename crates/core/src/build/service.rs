@@ -2,6 +2,7 @@
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::labels::{CLUSTER_UID, COMPONENT, MANAGED_BY_VALUE, ORDINAL, ROUTE_EPOCH, SHARD};
+use backlot_standard::layout::DOOR_PORT;
 use backlot_standard::manifest::{Leadership, PortPurpose};
 use serde_json::{Value, json};
 
@@ -72,6 +73,20 @@ pub(crate) fn member_service(
     let mut body = json!({"metadata": meta(wanted), "spec": spec});
     body["metadata"]["labels"][ORDINAL] = json!(ordinal);
     Object::new(Kind::Service, names::member_service(&member.name), body)
+}
+
+/// The Service for the peer of a link. Any member passes it on to the one that it wants.
+pub(crate) fn door(wanted: &Wanted) -> Object {
+    let selector =
+        json!({CLUSTER_UID: wanted.cluster_uid, COMPONENT: wanted.manifest.bound_component()});
+    let ports = json!([{"name": "link", "port": DOOR_PORT, "protocol": "TCP"}]);
+    // Amid a switchover no engine may be ready for a moment; agents answer all the same.
+    let spec = json!({"type": "ClusterIP", "ports": ports, "selector": selector, "publishNotReadyAddresses": true});
+    Object::new(
+        Kind::Service,
+        names::door(&wanted.name),
+        json!({"metadata": meta(wanted), "spec": spec}),
+    )
 }
 
 /// What has a Gateway pass connections for `host` on to a port of the Service with this name.

@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use super::{Member, bound, gateway, kind_of, open, outer_port};
 use crate::build::{self, Kind, Object};
+use crate::link::record::LinkRecord;
 use crate::plan::{Plan, Target, Write};
 use crate::snapshot::{Snapshot, annotation, label, named};
 use crate::wanted::{Wanted, WantedExposure};
-use crate::{names, origin, pods};
+use crate::{link, names, origin, pods};
 
 /// Seconds that a resolver may keep the address of a pod.
 const POD_TTL: &str = "5";
@@ -62,6 +63,7 @@ pub(crate) fn services(
             all.push(service);
         }
     }
+    all.extend(door(snapshot, wanted));
     plan.writes.extend(gateway::strays(snapshot));
     let unwanted = snapshot
         .objects
@@ -84,6 +86,15 @@ pub(crate) fn services(
     );
 }
 
+/// The Service for the peer of a link, while that is granted.
+fn door(snapshot: &Snapshot, wanted: &Wanted) -> Option<Object> {
+    let (door, mut service) = (LinkRecord::within(snapshot)?.door?, build::door(wanted));
+    if let Some(exposure) = link::door::exposure(&door, wanted, &snapshot.operator.exposure) {
+        expose(snapshot, &mut service, (&exposure, None), &[]);
+    }
+    Some(service)
+}
+
 /// For a Database of which nothing else is changed: no tenant keeps open what the installation has taken away.
 pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let (services, policy) = (
@@ -101,6 +112,17 @@ pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
 
 /// The write that closes a Service which Backlot has exposed. That of a member has no other use.
 fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
+    let is_door = live.name_any() == names::door(&snapshot.database.name_any());
+    if is_door
+        && live.metadata.deletion_timestamp.is_none()
+        && LinkRecord::within(snapshot).is_none_or(|it| it.door.is_none())
+    {
+        let target = Target::of(Kind::Service, live);
+        return Some(Write::Delete {
+            target,
+            why: "no link is granted",
+        });
+    }
     gateway::after_removal(snapshot, live, withdraw(live))
 }
 

@@ -62,6 +62,10 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         footprint,
         last_backup: backup.and_then(|it| it.last_backup.clone()),
         last_verified_restore: backup.and_then(|it| it.last_verified_restore.clone()),
+        link: status
+            .link
+            .as_ref()
+            .map(|it| line(&format!("{}: {:?}, with {}", it.name, it.role, it.peer))),
         known_since: None,
         truncated: false,
         conditions: status

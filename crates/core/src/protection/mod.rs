@@ -239,7 +239,16 @@ pub(crate) fn wants_archive(database: &Database) -> Option<&BackupSettings> {
     let settings = database.spec.backup.as_ref().or_else(inherited);
     // The log of a mask has what it removes.
     let is_unmasked = origin::unfinished(database).is_some_and(|from| from.mask_image.is_some());
-    settings.filter(|settings| settings.policy.log_archive && !is_unmasked)
+    settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))
+}
+
+/// Whether its log is another Database's. Segments of that may have names which its own archive has already.
+fn is_copy(database: &Database) -> bool {
+    database
+        .status
+        .as_ref()
+        .and_then(|it| it.link.as_ref())
+        .is_some_and(|it| it.copy)
 }
 
 impl<'a> Subject<'a> {

@@ -67,7 +67,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         facts,
         &subject.own(facts),
         &settings.policy.schedule,
-        lacks_base(facts, subject),
+        lacks_base(facts, subject) || has_other_data(facts, subject),
         step,
     );
     let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store).is_ok();
@@ -104,6 +104,18 @@ pub(super) fn order(
     if !facts.backups.iter().any(|backup| backup.name_any() == name) {
         step.acts.push(Act::Order(Box::new(backup)));
     }
+}
+
+/// Whether a link has replaced the data since the newest backup began.
+pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
+    let status = subject.database().status.as_ref();
+    let seeded = status.and_then(|it| it.link.as_ref()?.seeded_at.as_ref());
+    let own = subject.own(facts);
+    seeded.is_some_and(|at| {
+        own.iter()
+            .filter_map(|it| taken(it))
+            .all(|it| it.started < *at)
+    })
 }
 
 /// Whether all members spool, and no backup is known from which their log goes on without a gap.

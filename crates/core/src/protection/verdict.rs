@@ -128,7 +128,7 @@ fn backups(
     let why = open
         .map(|open| format!(": {}", open.message))
         .unwrap_or_default();
-    let Some((_, newest)) = newest else {
+    let Some((_, newest)) = newest.filter(|_| !schedule::has_other_data(facts, subject)) else {
         return Err(refuse(
             "NoBackupYet",
             format!("the first backup is not complete{why}"),
@@ -150,6 +150,9 @@ fn archive(
 ) -> Result<&'static str, Refusal> {
     if !settings.policy.log_archive {
         return Ok("");
+    }
+    if super::is_copy(subject.database()) {
+        return Ok("; a mirror stores no log");
     }
     if !subject.archives() {
         // A store's default is for all types.

@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 
 use crate::build::has_leader;
+use crate::link::record::LinkRecord;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
 use crate::reason::{
@@ -245,6 +246,7 @@ fn planned(
         binding: Some(BindingReference {
             name: names::binding_secret(&wanted.name),
         }),
+        link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
         groups: dated(&plan.groups, snapshot.now),
         rotation: plan.rotation.clone().or(previous.rotation.clone()),
         tls: plan

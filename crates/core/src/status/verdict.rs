@@ -1,14 +1,16 @@
 //! What conditions say of a Database: each verdict with the reason that decides it.
 
 use backlot_api::database::MemberRecord;
+use backlot_standard::link::LinkRole;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::ClusterHealth;
 
 use super::members::agent;
 use crate::build::has_leader;
 use crate::cluster;
+use crate::link::record::LinkRecord;
 use crate::plan::{Activity, Plan};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Observed, Snapshot};
 use crate::wanted::Wanted;
 
 /// A condition before it has a time.
@@ -51,6 +53,7 @@ pub(super) fn engine(
     })
 }
 
+const MIRROR: &str = "Mirror";
 const NOBODY: &str = "no member reports that it takes writes";
 
 /// Why members cannot elect a leader, if too few of those who vote are reached.
@@ -69,6 +72,30 @@ fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
     })
 }
 
+/// Whether a client can read from a Database whose link lets none write.
+fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
+    let (name, peer) = (&link.half.link, &link.half.peer);
+    let mut members = snapshot.agents.values().filter_map(Observed::known);
+    if link.role() != LinkRole::Mirror {
+        let message = format!("the link {name} lets no client write; kubectl get linkhalf");
+        verdict("Available", false, format!("{:?}", link.role()), message)
+    } else if members.any(cluster::is_ready) {
+        verdict(
+            "Available",
+            true,
+            MIRROR,
+            format!("it mirrors {peer}, and takes no writes"),
+        )
+    } else {
+        verdict(
+            "Available",
+            false,
+            "NoMemberServes",
+            "no member of the mirror is ready",
+        )
+    }
+}
+
 /// Whether a client can write now, by what members say now.
 pub(super) fn available(
     snapshot: &Snapshot,
@@ -76,6 +103,9 @@ pub(super) fn available(
     plan: &Plan,
     leader: Option<&str>,
 ) -> Verdict {
+    if let Some(link) = LinkRecord::within(snapshot).filter(|it| !it.role().takes_writes()) {
+        return readable(snapshot, &link);
+    }
     let no = |reason, message: String| verdict("Available", false, reason, message);
     let status = |member: &str| agent(snapshot, member);
     let in_force = leader.and_then(|leader| status(leader)?.config.durability);
@@ -218,6 +248,9 @@ pub(super) fn summary(
     match course.why(unhealthy, available) {
         Some(("MembersNotReady", why)) => format!("Degraded: {why}"),
         Some((reason, why)) => format!("{reason}: {why}"),
+        None if ready.is_true && available.reason == MIRROR => {
+            format!("Ready: {}", available.message)
+        }
         None if ready.is_true => "Ready".to_owned(),
         None => format!("{}: {}", ready.reason, ready.message),
     }

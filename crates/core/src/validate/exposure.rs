@@ -36,8 +36,9 @@ fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
 /// Whether the way that was accepted last is closed, and no longer asked for: it must not open again while the spec waits.
 pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
     let mut services = snapshot.objects.services.iter();
+    let door = snapshot.database.metadata.name.as_deref().map(names::door);
     accepted(snapshot) != snapshot.database.spec.exposure.as_ref()
-        && services.all(|it| annotation(it, EXPOSED).is_none())
+        && services.all(|it| annotation(it, EXPOSED).is_none() || it.metadata.name == door)
 }
 
 /// Whether a way that may be open already lets in more than it did.

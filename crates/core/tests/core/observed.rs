@@ -168,6 +168,7 @@ impl Member {
             },
             restored: false,
             log: None,
+            link: None,
             nearly_full: BTreeMap::new(),
             full_at_bytes: BTreeMap::new(),
             blocked: None,

@@ -114,6 +114,7 @@ fn facts(entry: &FleetDatabase) -> Markup {
         ("Members ready", or_dash(state.ready_members.as_ref())),
         ("Memory", about(state.footprint.memory_bytes)),
         ("Storage", about(state.footprint.storage_bytes)),
+        ("Link", or_dash(state.link.as_ref())),
         ("Last backup", ago(state.last_backup.as_ref())),
         (
             "Verified restore",

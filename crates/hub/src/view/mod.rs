@@ -169,7 +169,7 @@ impl View {
 }
 
 /// In whole seconds, as Kubernetes stores times: what is read back must compare equal.
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
 }
 

@@ -1,7 +1,8 @@
-//! Rules of TLS, accounts, discovery and metrics.
+//! Rules of TLS, accounts, discovery, links and metrics.
 
 use super::Errors;
 use crate::binding::Told;
+use crate::layout::{AGENT_PORT, TUNNEL_PORT};
 use crate::manifest::{Manifest, PortPurpose};
 
 impl Manifest {
@@ -66,6 +67,38 @@ impl Manifest {
             errors.name("objects", kind);
         }
         self.check_metrics(errors);
+        self.check_links(errors);
+    }
+
+    fn check_links(&self, errors: &mut Errors) {
+        let Some(mirror) = self.mirror() else { return };
+        if !self.is_written_for("0.10") {
+            errors.add("standard", "must be 0.10 or later for `links.mirror`");
+        }
+        let mut ports = self.ports.iter().map(|it| it.port).chain([mirror.port]);
+        if mirror.port == 0 || ports.any(|it| (AGENT_PORT..=TUNNEL_PORT).contains(&it)) {
+            errors.add(
+                "links.mirror.port",
+                "neither it nor any of `ports` may be 0, or 7443 to 7446",
+            );
+        }
+        if mirror
+            .worker
+            .as_ref()
+            .is_some_and(|it| self.component(it).is_none())
+        {
+            errors.add("links.mirror.worker", "names no component");
+        }
+        if self
+            .secrets
+            .iter()
+            .any(|it| it.name == crate::link::DIRECTORY)
+        {
+            errors.add(
+                "secrets",
+                "`link` is where a link's password lies; choose another name",
+            );
+        }
     }
 
     fn check_metrics(&self, errors: &mut Errors) {

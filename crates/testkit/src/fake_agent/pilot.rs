@@ -143,7 +143,10 @@ impl State {
             status: match refusal {
                 Refusal::Signature | Refusal::Cluster { .. } => 403,
                 Refusal::Unreadable(_) => 400,
-                Refusal::OldEpoch { .. } | Refusal::Older { .. } | Refusal::Different(_) => 409,
+                Refusal::OldEpoch { .. }
+                | Refusal::OldLink(_)
+                | Refusal::Older { .. }
+                | Refusal::Different(_) => 409,
             },
             error: refusal.to_string(),
         })?;
@@ -303,7 +306,12 @@ impl State {
             Step::Found => self.found(place)?,
             Step::Finish => self.finish_order(place, None)?,
             Step::Refuse(blocked) => self.finish_order(place, Some(blocked))?,
-            Step::Pause(_) | Step::Clone | Step::PostStart | Step::RunStopped(_) | Step::Exit => {
+            Step::Pause(_)
+            | Step::Seed
+            | Step::Clone
+            | Step::PostStart
+            | Step::RunStopped(_)
+            | Step::Exit => {
                 return Some(false);
             }
         }

@@ -139,6 +139,7 @@ impl State {
                 accounts: self.accounts(agent),
                 ..agent.config.clone()
             },
+            link: None,
             restored: false,
             log: None,
             nearly_full: BTreeMap::new(),

@@ -191,7 +191,9 @@ async fn put_view(pilot: &Rc<Pilot>, request: Request<Incoming>) -> Response<Bod
                 Refusal::Signature | Refusal::Cluster { .. } => StatusCode::FORBIDDEN,
                 Refusal::Unreadable(_) => StatusCode::BAD_REQUEST,
                 Refusal::OldEpoch { seen, .. } => return old_epoch(&refusal.to_string(), seen),
-                Refusal::Older { .. } | Refusal::Different(_) => StatusCode::CONFLICT,
+                Refusal::Older { .. } | Refusal::OldLink(_) | Refusal::Different(_) => {
+                    StatusCode::CONFLICT
+                }
             };
             error(status, &refusal.to_string())
         }
@@ -254,6 +256,8 @@ fn save_later(pilot: &Rc<Pilot>) {
     tokio::task::spawn_local(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(10)).await;
+            // Or an older view could be written over a newer one.
+            let _one = pilot.view_writes.lock().await;
             let signed = pilot
                 .state
                 .borrow()
@@ -261,9 +265,12 @@ fn save_later(pilot: &Rc<Pilot>) {
                 .as_ref()
                 .map(|held| held.signed.clone());
             if let Some(signed) = signed
-                && save_view(&pilot, &signed).await.is_ok()
+                && matches!(
+                    tokio::time::timeout(DISK, save_view(&pilot, &signed)).await,
+                    Ok(Ok(()))
+                )
             {
-                pilot.state.borrow_mut().view_unsaved = false;
+                pilot.update(|state| state.view_unsaved = false);
                 return;
             }
         }

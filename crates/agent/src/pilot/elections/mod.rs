@@ -176,12 +176,24 @@ impl Elector {
     /// Takes an input, and what else is new.
     async fn take(&mut self, input: Input) -> Result<(), StateError> {
         self.step(input).await?;
-        if self.has_founded() {
+        let refounds = self.pilot.state.borrow().link.refounds;
+        if refounds || self.has_founded() {
             let durability = self.wanted().unwrap_or_default().durability;
-            let stored = Stored::founder(self.own, durability, self.lease);
+            let stored = if refounds {
+                self.participant
+                    .stored()
+                    .refounded(self.own, durability, self.lease)
+            } else {
+                Stored::founder(self.own, durability, self.lease)
+            };
             self.file.write(&stored).await?;
             self.participant = Participant::start(self.own, stored, now_ms());
             self.engine = Engine::default();
+            if refounds {
+                self.view = View::default();
+                self.publish();
+                self.pilot.update(|state| state.link.refounds = false);
+            }
         }
         while let Some(news) = self.news() {
             self.step(news).await?;

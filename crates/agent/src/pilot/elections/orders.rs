@@ -64,6 +64,8 @@ fn next(pilot: &Pilot, image: &Image) -> Act {
     next_act(&Facts {
         order,
         under: &state.session.under,
+        lead: state.lead(),
+        led: state.session.lead,
         is_done: state.session.is_done,
         alive: is_alive(pilot, &state),
         running: state.is_running(),
@@ -133,22 +135,28 @@ async fn carry_out(
     act: Act,
 ) -> Result<(), String> {
     let Act::Call(verb) = act else {
+        shorten_stop(pilot, image, order).await;
         return stop(pilot).await;
     };
     let quiet = pilot.lanes.clear(Lane::Lifecycle).await;
-    if pilot.state.borrow().election.as_ref() != Some(order) {
+    if pilot.state.borrow().election.as_ref() != Some(order) || next(pilot, image) != act {
         return Ok(());
     }
-    let starts = pilot.state.borrow().session.starts;
-    let gives = matches!(verb, Verb::Follow | Verb::Promote);
+    let (starts, lead) = (
+        pilot.state.borrow().session.starts,
+        pilot.state.borrow().lead(),
+    );
+    let gives = matches!(verb, Verb::Follow | Verb::Promote | Verb::LinkFollow);
     let (keeps_role, was_done) = {
         let state = pilot.state.borrow();
         let (session, role) = (&state.session, &state.role);
-        let keeps_role = discriminant(&session.under) == discriminant(order);
+        let keeps_role =
+            discriminant(&session.under) == discriminant(order) && session.lead == lead;
         let takes_writes = role.as_ref().is_none_or(|role| role.value.writable);
         (keeps_role, session.is_done && takes_writes)
     };
-    if gives && !pilot.store_session(|session| session.begin(order)) && verb == Verb::Promote {
+    if gives && !pilot.store_session(|session| session.begin(order, lead)) && verb == Verb::Promote
+    {
         // Another pilot would take it for fenced.
         return Err("that it may take writes cannot be remembered".to_owned());
     }
@@ -182,6 +190,7 @@ async fn carry_out(
     if pilot.state.borrow().session.starts == starts {
         pilot.update_session(|session| {
             session.is_done = true;
+            session.has_led = gives && matches!(order, Order::Lead { .. });
             if !gives {
                 session.under = Order::Fence;
             }
@@ -225,7 +234,7 @@ async fn tell(pilot: &Rc<Pilot>, image: &Image, order: &Order, verb: Verb) -> Ou
             if verb == Verb::Acks {
                 rule
             } else {
-                if verb == Verb::Promote && image.has(Verb::Acks) {
+                if matches!(verb, Verb::Promote | Verb::LinkFollow) && image.has(Verb::Acks) {
                     let outcome = call_under(pilot, order, Verb::Acks, &rule).await;
                     if outcome.exit != Exit::Done {
                         return outcome;
@@ -281,6 +290,22 @@ async fn overtaken(pilot: &Pilot, order: &Order) {
         }
     };
     let _ = tokio::time::timeout(TO_CONFIRM, deposed).await;
+}
+
+/// A leader that only a planned switchover of its link stops takes writes until then.
+async fn shorten_stop(pilot: &Pilot, image: &Image, order: &Order) {
+    let is_planned = pilot
+        .state
+        .borrow()
+        .link_view()
+        .is_some_and(|it| it.link.serves && !it.link.role.takes_writes());
+    if is_planned && matches!(order, Order::Lead { .. }) && image.has(Verb::PreStop) {
+        let call = Call::own(Verb::PreStop, "link", 1, Reason::Restart);
+        tokio::select! {
+            _ = pilot.call(&call) => {}
+            () = pilot.another_order(Some(order)) => {}
+        }
+    }
 }
 
 /// Stops the engine, which is started again at once, and fenced.

@@ -14,7 +14,7 @@ use backlot_standard::manifest::Founding;
 use backlot_standard::operation::{OperationReport, OperationState};
 use backlot_standard::result::{DataState, Exit, VerbError};
 use backlot_standard::status::Blocked;
-use backlot_standard::verb::Verb;
+use backlot_standard::verb::{EngineState, Verb};
 
 use crate::log::{self, Level};
 use crate::pilot::identity;
@@ -88,6 +88,9 @@ fn next_step(pilot: &Pilot) -> Step {
         data: state.data,
         can_clone: has(Verb::Clone),
         needs_copy: image.is_ok_and(|image| state.needs_copy(image)),
+        needs_seed: pilot.due_seed().is_some()
+            && image
+                .is_ok_and(|it| it.manifest.rule(Verb::LinkSeed).engine == EngineState::Stopped),
         found_needs: image
             .ok()
             .filter(|image| image.has(Verb::Found))
@@ -137,6 +140,7 @@ async fn take(pilot: &Rc<Pilot>, step: Step) -> Wait {
         (_, Err(_)) => return Wait::News,
         (Step::Prepare, Ok(image)) => pilot.prepare(image).await,
         (Step::Clone, Ok(image)) => pilot.clone_data(image).await,
+        (Step::Seed, Ok(_)) => pilot.seed_stopped().await,
         (Step::Start { founding }, Ok(image)) => pilot.start(image, founding).await,
         (Step::PostStart, Ok(image)) => pilot.post_start(image).await,
         (Step::Found, Ok(_)) => run_order(pilot, Verb::Found).await,
@@ -164,9 +168,12 @@ fn look_at_volume(pilot: &Pilot) -> Wait {
 /// Whether the step begins something on the volume that a running engine does not hold.
 fn works_on_volume(step: &Step) -> bool {
     match step {
-        Step::Prepare | Step::Clone | Step::Start { .. } | Step::Found | Step::RunStopped(_) => {
-            true
-        }
+        Step::Prepare
+        | Step::Clone
+        | Step::Seed
+        | Step::Start { .. }
+        | Step::Found
+        | Step::RunStopped(_) => true,
         Step::Rest(_)
         | Step::Pause(_)
         | Step::Stop(_)

@@ -57,7 +57,10 @@ impl Pilot {
             state.counters.verb_calls += 1;
             state.counters.verb_failures += u64::from(failed);
         }
-        let routine = matches!(call.verb, Verb::Role | Verb::Health | Verb::RotateLog);
+        let routine = matches!(
+            call.verb,
+            Verb::Role | Verb::Health | Verb::RotateLog | Verb::LinkStatus
+        );
         let (verb, took) = (call.verb.name(), took.as_millis());
         if failed && !routine {
             let fields: [(&str, &dyn std::fmt::Display); 5] = [
@@ -95,7 +98,8 @@ impl Pilot {
         Ok((directory, env))
     }
 
-    fn refresh_secrets(&self, verb: Verb) -> io::Result<()> {
+    /// Brings the files of secrets up to date, for a call of this verb.
+    pub fn refresh_secrets(&self, verb: Verb) -> io::Result<()> {
         let (paths, state) = (&self.settings.paths, self.state.borrow());
         let (mut secrets, to) = (self.secrets.borrow_mut(), paths.secrets());
         secrets.refresh(&paths.at(layout::CREDENTIALS_DIR), &to)?;
@@ -110,7 +114,7 @@ impl Pilot {
         let key = paths.at(layout::IDENTITY_DIR).join("tls.key");
         secrets.unseal((sealed, has_expired), (&self.member.id, &key), &to)?;
         // It would confirm passwords that it has never seen.
-        if verb == Verb::Account && !secrets.are_of(sealed) {
+        if matches!(verb, Verb::Account | Verb::LinkApply) && !secrets.are_of(sealed) {
             return Err(io::Error::other(
                 "the view's secrets are not for this member",
             ));

@@ -1,4 +1,4 @@
-//! Four lanes: one verb at a time in each, beside each other. Invariant: `election` never waits for
+//! The lanes: one verb at a time in each, beside each other. Invariant: `election` never waits for
 //! `data`.
 
 use backlot_standard::verb::Lane;
@@ -11,6 +11,7 @@ pub struct Lanes {
     lifecycle: One,
     data: One,
     election: One,
+    link: One,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +50,7 @@ impl Lanes {
             Lane::Observe => &self.observe,
             Lane::Lifecycle => &self.lifecycle,
             Lane::Data => &self.data,
+            Lane::Link => &self.link,
             Lane::Election => &self.election,
         }
     }

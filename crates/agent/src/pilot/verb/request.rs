@@ -146,6 +146,7 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
         tls: config::tls(view, situation.manifest, situation.started)
             .map_or(Stage::Disabled, |it| it.stage),
         accounts: view.accounts.clone(),
+        link: view.link.as_ref().map(|it| it.link.clone()),
         reason: call.reason,
         params,
     })

@@ -44,6 +44,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         tls: None,
         accounts: vec![],
         sealed: None,
+        link: None,
         rotation: None,
         monitor: None,
         engine_name: "m-1a".to_owned(),

@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use backlot_standard::sealed::Sealed;
-use backlot_standard::{accounts, tls};
+use backlot_standard::{accounts, link, tls};
 
 use crate::log::{self, Level};
 use crate::pilot::disk;
@@ -51,7 +51,9 @@ impl Secrets {
             disk::replace_volatile(&to.join(name).join(version), &value, 0o400)?;
         }
         for (name, version) in scan(to)?.into_keys() {
-            if !is_sealed(&name) && !present.contains_key(&(name.clone(), version.clone())) {
+            if !is_sealed(&name, &version)
+                && !present.contains_key(&(name.clone(), version.clone()))
+            {
                 std::fs::remove_file(to.join(name).join(version))?;
             }
         }
@@ -93,7 +95,8 @@ impl Secrets {
             }
         }
         for (name, file) in scan(to)?.into_keys() {
-            if is_sealed(&name) && !files.get(&name).is_some_and(|it| it.contains_key(&file)) {
+            if is_sealed(&name, &file) && !files.get(&name).is_some_and(|it| it.contains_key(&file))
+            {
                 std::fs::remove_file(to.join(name).join(file))?;
             }
         }
@@ -107,8 +110,10 @@ impl Secrets {
     }
 }
 
-fn is_sealed(name: &str) -> bool {
-    name == tls::DIRECTORY || name.starts_with(accounts::DIRECTORY_PREFIX)
+fn is_sealed(name: &str, file: &str) -> bool {
+    // An image without links may have a secret of that name.
+    let is_of_link = name == link::DIRECTORY && [link::KEY, link::PASSWORD].contains(&file);
+    is_of_link || name == tls::DIRECTORY || name.starts_with(accounts::DIRECTORY_PREFIX)
 }
 
 /// The current value of a secret, as the verbs see it. A trailing newline is part of a value only

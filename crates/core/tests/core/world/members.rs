@@ -192,7 +192,9 @@ impl World {
             Step::Found => return self.found(name),
             Step::Finish => self.conclude(name, order.unwrap().0, Exit::Done),
             Step::Refuse(_) => self.conclude(name, order.unwrap().0, Exit::Conflict),
-            Step::Prepare | Step::PostStart | Step::RunStopped(_) | Step::Exit => unreachable!(),
+            Step::Prepare | Step::PostStart | Step::Seed | Step::RunStopped(_) | Step::Exit => {
+                unreachable!()
+            }
         }
         is_quick
     }
@@ -465,6 +467,7 @@ impl World {
             },
             restored: self.restored,
             log: None,
+            link: None,
             nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
             full_at_bytes: full.iter().map(|it| ("data".into(), it.1)).collect(),
             blocked: agent.blocked.clone(),

@@ -1,6 +1,8 @@
 //! What the pilot knows. One place, changed only through [`crate::pilot::Pilot::update`], which wakes
 //! everybody who decides on it.
 
+mod link;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -8,7 +10,7 @@ use backlot_election::{Input, MemberId, Order as ElectionOrder, Register};
 use backlot_member::back_off;
 use backlot_member::config::Listeners;
 use backlot_member::config::{self, Values};
-use backlot_member::election;
+use backlot_member::election::{self, Lead};
 use backlot_member::last_good::LastGood;
 use backlot_member::lifecycle::Order;
 use backlot_member::volume::Volume;
@@ -27,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use crate::pilot::image::Image;
 use crate::pilot::view::Held;
 use crate::protocol::Running;
+pub use link::{LinkAnswer, LinkQuestion, LinkState, SEEDED};
 
 /// Reason shown while the engine does not come up.
 pub const START_FAILED: &str = "StartFailed";
@@ -83,6 +86,8 @@ pub struct State {
     pub promises: Option<DurabilityLevel>,
     /// Term of the leader of whose data this is a copy.
     pub copied_in: Option<u64>,
+    /// The link.
+    pub link: LinkState,
     /// The volume.
     pub volume: Volume,
     /// What has happened on it: the marks, so that nobody has to ask the disk.
@@ -244,6 +249,10 @@ pub struct Session {
     pub under: ElectionOrder,
     /// Whether it has become what that order says.
     pub is_done: bool,
+    /// How it may lead under that order.
+    pub lead: Lead,
+    /// Whether it has come to lead so; who confirms writes may change since.
+    pub has_led: bool,
     /// Term of the leader that it cannot follow with the data that it has.
     pub too_far_behind: Option<u64>,
 }
@@ -274,7 +283,9 @@ pub struct Counters {
 
 impl Session {
     /// Notes that the engine may be under an order from now on.
-    pub fn begin(&mut self, order: &ElectionOrder) {
+    pub fn begin(&mut self, order: &ElectionOrder, lead: Lead) {
+        self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });
+        self.lead = lead;
         (self.under, self.is_done) = (order.clone(), false);
     }
 }

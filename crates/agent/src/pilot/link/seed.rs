@@ -1,0 +1,87 @@
+//! Replaces this member's data by what a mirror begins with.
+//!
+//! Invariant: a seed is noted as done only when this member is the group's one voter, so that no member with the data of before
+//! leads again.
+
+use backlot_standard::link::{LinkRole, Seed};
+use backlot_standard::request::Reason;
+use backlot_standard::result::Exit;
+use backlot_standard::verb::{Lane, Verb};
+
+use crate::pilot::state::{SEEDED, verb_failed};
+use crate::pilot::verb::request::Call;
+use crate::pilot::{Pilot, disk, spool};
+
+impl Pilot {
+    /// The seed that this member has yet to do.
+    pub fn due_seed(&self) -> Option<Seed> {
+        let state = self.state.borrow();
+        let view = state
+            .link_view()
+            .filter(|it| it.link.role == LinkRole::Seeding)?;
+        view.seed
+            .clone()
+            .filter(|it| it.member == self.member.id && state.link.seeded.as_ref() != Some(it))
+    }
+
+    /// Tries it once, as a step before the engine's start.
+    pub async fn seed_stopped(&self) {
+        self.update(|state| state.engine.preparing = true);
+        spool::interrupt(self).await;
+        let outcome = self.seed().await;
+        self.update(|state| {
+            (state.engine.preparing, state.data) = (false, None);
+            state.blocked = outcome
+                .as_ref()
+                .err()
+                .map(|why| verb_failed(Verb::LinkSeed, why));
+            if outcome.is_ok() {
+                state.try_at_once();
+            } else {
+                state.back_off();
+            }
+        });
+    }
+
+    /// Tries it once.
+    pub(super) async fn seed(&self) -> Result<(), String> {
+        let Some(seed) = self.due_seed() else {
+            return Ok(());
+        };
+        let call = Call::own(
+            Verb::LinkSeed,
+            &format!("{}-{}", seed.serial, seed.epoch),
+            1,
+            Reason::Create,
+        );
+        let called = self.call(&call);
+        tokio::pin!(called);
+        let outcome = tokio::select! {
+            outcome = &mut called => outcome,
+            () = self.until(|state| state.terminating || self.due_seed().as_ref() != Some(&seed)) => {
+                self.lanes.cancel(Lane::Data);
+                called.await
+            }
+        };
+        if outcome.exit != Exit::Done {
+            return Err(outcome.message());
+        }
+        self.update(|state| {
+            state.link.refounds = state
+                .own(&self.member.id)
+                .1
+                .is_some_and(|it| it.lease_milliseconds.is_some());
+        });
+        self.until(|state| !state.link.refounds || state.no_vote.is_some())
+            .await;
+        if let Some(blocked) = &self.state.borrow().no_vote {
+            return Err(blocked.message.clone());
+        }
+        let (path, bytes) = (self.state_directory.join(SEEDED), serde_json::to_vec(&seed));
+        disk::apart(move || disk::replace(&path, &bytes?))
+            .await
+            .map_err(|it| it.to_string())?;
+        self.update(|state| state.link.seeded = Some(seed));
+        Ok(())
+    }
+}

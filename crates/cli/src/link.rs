@@ -1,0 +1,179 @@
+//! `backlot fleet link`: shows a link, and edits its spec as a person would.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use backlot_api::link::{DatabaseLink, DatabaseLinkStatus, Side};
+use clap::Subcommand;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::{Value, json};
+
+use crate::cluster::{LOOK, News};
+use crate::table::{Output, table};
+
+/// What can be done with a link.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Let the other Database take the writes, without losing one.
+    Switchover {
+        /// Its site, or `source` or `target`.
+        to: String,
+        /// Do not wait for the writer, and lose what has not arrived. Takes the link's consent.
+        #[arg(long, value_name = "CONSENT")]
+        force: Option<String>,
+    },
+    /// Replace the data of the one that is not the writer by a copy.
+    Reseed {
+        /// As the link shows it.
+        consent: String,
+    },
+}
+
+/// Reasons that pass by themselves.
+const PASSING: [&str; 7] = [
+    "CatchingUp",
+    "Connecting",
+    "Lagging",
+    "MembersNotReady",
+    "Seeding",
+    "SwitchingOver",
+    "WaitsForSite",
+];
+
+/// Runs it.
+pub async fn run(
+    api: &Api<DatabaseLink>,
+    name: &str,
+    verb: Option<Verb>,
+    output: Output,
+) -> Result<()> {
+    let link = api.get(name).await?;
+    let status = link
+        .status
+        .as_ref()
+        .context("no hub has looked at it yet")?;
+    let Some(verb) = verb else {
+        return output.print(&link, |_| text(&link, status));
+    };
+    let patch = json!({"metadata": {"uid": link.uid()}, "spec": edit(&link, status, &verb)?});
+    let edited = api
+        .patch(name, &PatchParams::default(), &Patch::Merge(patch))
+        .await?;
+    let is_forced = matches!(verb, Verb::Switchover { force: Some(_), .. });
+    let mut news = News::default();
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let status = api
+            .get(name)
+            .await?
+            .status
+            .filter(|it| it.observed_generation >= edited.metadata.generation);
+        let Some(status) = status else {
+            news.tell("it is in the link's spec, and waits for the hub".to_owned());
+            continue;
+        };
+        let reason = status.condition("Ready").map_or("", |it| &it.reason);
+        let is_done = reason
+            == if is_forced {
+                "NeedsReseed"
+            } else {
+                "Replicating"
+            };
+        ensure!(
+            is_done || PASSING.contains(&reason),
+            "{}\nWhat you asked for stays in the link's spec.",
+            status.summary
+        );
+        news.tell(status.summary);
+        if is_done {
+            return Ok(());
+        }
+    }
+}
+
+fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
+    let (consent, spec) = match verb {
+        Verb::Reseed { consent } => (Some(consent), json!({"reseed": consent, "force": null})),
+        Verb::Switchover { to, force } => {
+            let is_named = |side: &Side| {
+                link.spec.at(*side).site == *to || format!("{side:?}").eq_ignore_ascii_case(to)
+            };
+            let [side] = Side::BOTH.into_iter().filter(is_named).collect::<Vec<_>>()[..] else {
+                bail!(
+                    "say source ({}) or target ({})",
+                    link.spec.source,
+                    link.spec.target
+                );
+            };
+            (
+                force.as_ref(),
+                json!({"writer": side, "force": force, "reseed": null}),
+            )
+        }
+    };
+    let name = link.name_any();
+    ensure!(
+        consent.is_none_or(|it| *it == status.consent),
+        "that is not the present consent; look again: kubectl backlot fleet link {name}"
+    );
+    Ok(spec)
+}
+
+fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
+    let writer = status
+        .decision
+        .as_ref()
+        .map_or(link.spec.writer, |it| it.writer);
+    let risk = status
+        .condition("SplitBrainRisk")
+        .filter(|it| it.status == "True");
+    let rows = [
+        Some(("Writer", link.spec.at(writer).to_string())),
+        Some(("Mirror", link.spec.at(writer.other()).to_string())),
+        Some(("Status", status.summary.clone())),
+        risk.map(|it| ("Warning", it.message.clone())),
+        Some(("Lag", status.lag.clone().unwrap_or_default().to_string())),
+        Some(("Consent", status.consent.clone())),
+    ];
+    table(
+        ["Link", ""],
+        rows.into_iter()
+            .flatten()
+            .map(|(key, value)| [key.to_owned(), value]),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_planned_switchover_takes_no_old_consent_along() {
+        let at = |site| json!({"site": site, "namespace": "shop", "name": "orders"});
+        let spec = json!({"source": at("east"), "target": at("west"), "force": "now"});
+        let link = DatabaseLink::new("geo", serde_json::from_value(spec).unwrap());
+        let status = DatabaseLinkStatus {
+            consent: "now".to_owned(),
+            ..DatabaseLinkStatus::default()
+        };
+        let switch = |to: &str, force: Option<&str>| {
+            edit(
+                &link,
+                &status,
+                &Verb::Switchover {
+                    to: to.to_owned(),
+                    force: force.map(str::to_owned),
+                },
+            )
+            .ok()
+        };
+        assert_eq!(
+            switch("west", None),
+            Some(json!({"writer": "Target", "force": null, "reseed": null}))
+        );
+        assert_eq!(switch("source", Some("now")).unwrap()["force"], "now");
+        assert_eq!(
+            [switch("north", None), switch("west", Some("then"))],
+            [None, None]
+        );
+    }
+}

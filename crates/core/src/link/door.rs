@@ -1,0 +1,112 @@
+//! Where the peer finds a cluster. Only agents listen there, and only to the link's key.
+
+use backlot_api::database::ExposureType;
+use backlot_api::link::{Door, DoorType};
+use backlot_standard::layout::DOOR_PORT;
+use ipnet::IpNet;
+
+use crate::snapshot::{ExposurePolicy, Snapshot, named};
+use crate::wanted::{Wanted, WantedExposure};
+use crate::{names, pods};
+
+/// Most addresses that a peer is told.
+pub(super) const ADDRESSES: usize = 9;
+
+fn exposure_type(door: &Door) -> Option<ExposureType> {
+    match door.kind {
+        DoorType::LoadBalancer => Some(ExposureType::LoadBalancer),
+        DoorType::NodePort => Some(ExposureType::NodePort),
+        DoorType::PodAddress | DoorType::ClusterIP => None,
+    }
+}
+
+/// Why a grant's door is not opened.
+pub(crate) fn why_not(door: &Door, policy: &ExposurePolicy) -> Option<String> {
+    let (kind, ranges) = (door.kind, &door.source_ranges);
+    if exposure_type(door).is_some_and(|it| !policy.allows(it)) {
+        return Some(format!(
+            "spec.door.type: ask for {kind:?} in the chart's exposure.types, with an exposure.domain"
+        ));
+    }
+    let why = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
+        Some(bad) => format!("`{bad}` is no network like 10.0.0.0/8"),
+        None if (kind == DoorType::LoadBalancer) == ranges.is_empty() => {
+            "a LoadBalancer needs them, and no other type takes them".to_owned()
+        }
+        None => return None,
+    };
+    Some(format!("spec.door.sourceRanges: {why}"))
+}
+
+/// How the door's Service is exposed, if it is.
+pub(crate) fn exposure(
+    door: &Door,
+    wanted: &Wanted,
+    policy: &ExposurePolicy,
+) -> Option<WantedExposure> {
+    Some(WantedExposure {
+        kind: exposure_type(door)?,
+        host: format!(
+            "{}.{}.{}",
+            names::door(&wanted.name),
+            wanted.namespace,
+            policy.domain
+        ),
+        per_member: false,
+        source_ranges: door.source_ranges.clone(),
+    })
+}
+
+/// Each as `host:port`; none before Kubernetes has chosen them.
+pub(super) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Option<Vec<String>> {
+    let (name, operator) = (names::door(&wanted.name), &snapshot.operator);
+    let service = named(&snapshot.objects.services, &name)?;
+    let port = match door.kind {
+        DoorType::NodePort => service.spec.as_ref()?.ports.as_ref()?.first()?.node_port?,
+        _ => DOOR_PORT.into(),
+    };
+    let bracketed = |host: &str| {
+        if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.to_owned()
+        }
+    };
+    let hosts: Vec<String> = match door.kind {
+        _ if !door.addresses.is_empty() => door.addresses.clone(),
+        DoorType::LoadBalancer => {
+            let ingress = service
+                .status
+                .as_ref()?
+                .load_balancer
+                .as_ref()?
+                .ingress
+                .as_ref()?;
+            ingress
+                .iter()
+                .filter_map(|it| it.ip.as_deref().or(it.hostname.as_deref()))
+                .map(bracketed)
+                .collect()
+        }
+        DoorType::NodePort => vec![exposure(door, wanted, &operator.exposure)?.host],
+        DoorType::PodAddress => snapshot
+            .objects
+            .pods
+            .iter()
+            .filter_map(|it| pods::address(it))
+            .map(bracketed)
+            .collect(),
+        DoorType::ClusterIP => vec![format!(
+            "{name}.{}.svc.{}",
+            wanted.namespace, operator.cluster_domain
+        )],
+    };
+    let with_port = |host: String| {
+        if host.contains(':') && !host.ends_with(']') {
+            host
+        } else {
+            format!("{host}:{port}")
+        }
+    };
+    Some(hosts.into_iter().take(ADDRESSES).map(with_port).collect())
+}

@@ -1,0 +1,132 @@
+//! The state machine of a link.
+//!
+//! ```text
+//! Proposed ─► Seeding ─► Mirroring ◄─► Switching        any ─deleted─► Ended
+//!                ▲          │  │          │
+//!                ├─reseed───┘  └──force───┤
+//!                └─reseed──── Forced ◄────┘
+//! ```
+
+use backlot_api::link::{Decision, Phase, Side};
+use jiff::SignedDuration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::scene::{Obstacle, Scene};
+
+/// Epochs that a forced decision skips. One site alone may know of it, and it must outrank what a hub that has forgotten it
+/// decides with the other.
+const FORCED_LEAP: u64 = 10;
+
+/// Makes the next decision, if one is due.
+pub(super) fn decide(scene: &mut Scene<'_>) {
+    let (spec, Decision { writer, phase, .. }) = (&scene.link.spec, scene.decision.clone());
+    let told = Side::BOTH.map(|it| scene.half(it).ok().map(|it| &it.spec));
+    if scene.is_consent(spec.force.as_ref()) && may_force(scene).is_ok() {
+        let epochs = told.iter().flatten().map(|it| it.decision.epoch);
+        scene.decision.epoch = epochs
+            .fold(scene.decision.epoch, u64::max)
+            .saturating_add(FORCED_LEAP - 1);
+        return go(scene, spec.writer, Phase::Forced);
+    }
+    if scene.ahead().is_some() {
+        // One site's word is not enough: by it that site could have the other's data replaced.
+        if let [Some(source), Some(target)] = told
+            && source.decision == target.decision
+        {
+            scene.decision = source.decision.clone();
+            scene.status.identities = [target, source]
+                .iter()
+                .filter_map(|it| it.peer_identity.clone())
+                .collect();
+            // The spec is as old as the status was.
+            scene.status.abandoned_generation = scene.link.metadata.generation;
+        }
+        return;
+    }
+    let is_wanted = spec.writer == writer;
+    match phase {
+        Phase::Ended => {}
+        _ if scene.link.metadata.deletion_timestamp.is_some() => go(scene, writer, Phase::Ended),
+        Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
+            let identities = Side::BOTH.map(|it| scene.current(it).ok()?.identity.clone());
+            scene.status.identities = identities.into_iter().flatten().collect();
+            go(scene, writer, Phase::Seeding);
+        }
+        Phase::Switching => conclude(scene),
+        _ if scene.is_consent(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
+            go(scene, writer, Phase::Seeding)
+        }
+        Phase::Seeding if scene.flowing().is_ok() => go(scene, writer, Phase::Mirroring),
+        Phase::Mirroring if !is_wanted && scene.may_switch().is_ok() => {
+            go(scene, writer, Phase::Switching)
+        }
+        Phase::Proposed | Phase::Seeding | Phase::Mirroring | Phase::Forced => {}
+    }
+}
+
+fn go(scene: &mut Scene<'_>, writer: Side, phase: Phase) {
+    let epoch = scene.decision.epoch.saturating_add(1);
+    scene.decision = Decision {
+        epoch,
+        writer,
+        phase,
+        since: Time(scene.now),
+    };
+}
+
+/// Ends a switchover one way or the other.
+fn conclude(scene: &mut Scene<'_>) {
+    let (spec, writer) = (&scene.link.spec, scene.decision.writer);
+    let reached = scene
+        .current(writer.other())
+        .ok()
+        .and_then(|it| it.reached.as_ref());
+    let timeout = SignedDuration::from_secs(spec.timeout_seconds.into());
+    let is_late = scene.now.duration_since(scene.decision.since.0) > timeout;
+    if spec.writer != writer && reached.is_some() && reached == scene.token() {
+        go(scene, writer.other(), Phase::Mirroring);
+    } else if (spec.writer == writer || is_late) && scene.half(writer).is_ok() {
+        scene.status.abandoned_generation = scene.link.metadata.generation;
+        go(scene, writer, Phase::Mirroring);
+    }
+}
+
+/// Whether `spec.writer` can be made to take writes without the other's help, and needs that.
+pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
+    let (side, decision) = (scene.link.spec.writer, &scene.decision);
+    let refuse = |why| Err(scene.obstacle(side, "ForceRefused", why));
+    let told = &scene.half(side)?.spec.decision;
+    let is_whole = scene.heard(side)?.whole;
+    let newest = if told.epoch >= decision.epoch {
+        told
+    } else {
+        decision
+    };
+    match newest.phase {
+        Phase::Ended => refuse("the link is deleted; delete its LinkHalf"),
+        phase
+            if newest.writer != side
+                && (!is_whole || matches!(phase, Phase::Proposed | Phase::Seeding)) =>
+        {
+            refuse("it has no whole copy yet")
+        }
+        _ if decision.writer == side && told.writer == side && scene.ahead().is_none() => {
+            refuse("it is the writer already. Set spec.writer, too")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the other's data may be replaced: only while the writer's is there to be copied.
+pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
+    let writer = scene.decision.writer;
+    if scene.link.spec.writer != writer || scene.decision.phase == Phase::Proposed {
+        return Err(scene.obstacle(
+            writer.other(),
+            "ReseedRefused",
+            "it is no mirror, or spec.writer names it",
+        ));
+    }
+    scene.applied(writer)?;
+    scene.current(writer.other()).map(drop)
+}

@@ -1,0 +1,215 @@
+//! What the hub knows when it looks at a link, and what of that it may believe.
+
+use backlot_api::link::{
+    DatabaseLink, DatabaseLinkStatus, Decision, Flow, LinkHalf, LinkHalfStatus, Side,
+};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::json;
+
+use crate::gates;
+use crate::snapshot::Observed;
+
+/// A status that is older says nothing: sites renew theirs every minute.
+const FRESH: SignedDuration = SignedDuration::from_mins(3);
+
+/// Reason and message.
+pub(super) type Obstacle = (String, String);
+
+pub(super) struct Scene<'a> {
+    pub(super) now: Timestamp,
+    pub(super) link: &'a DatabaseLink,
+    pub(super) halves: &'a [Observed<LinkHalf>; 2],
+    pub(super) status: DatabaseLinkStatus,
+    pub(super) decision: Decision,
+}
+
+impl<'a> Scene<'a> {
+    /// What a person must repeat to have data discarded.
+    pub(super) fn consent(&self) -> String {
+        let epoch = self.decision.epoch;
+        format!(
+            "epoch-{epoch}-{}",
+            gates::hash(&json!([self.link.metadata.uid, epoch]))
+        )
+    }
+
+    pub(super) fn is_consent(&self, given: Option<&String>) -> bool {
+        given == Some(&self.consent())
+    }
+
+    pub(super) fn obstacle(
+        &self,
+        side: Side,
+        reason: &str,
+        why: impl std::fmt::Display,
+    ) -> Obstacle {
+        (
+            reason.to_owned(),
+            format!("{}: {why}", self.link.spec.at(side)),
+        )
+    }
+
+    /// A half of this link.
+    pub(super) fn half(&self, side: Side) -> Result<&'a LinkHalf, Obstacle> {
+        match &self.halves[side.index()] {
+            Observed::Known(half)
+                if self.link.metadata.uid.as_ref() == Some(&half.spec.link_uid) =>
+            {
+                Ok(half)
+            }
+            Observed::Known(half) => {
+                let why = format!("it has the LinkHalf of another link, {}", half.spec.link);
+                Err(self.obstacle(side, "AlreadyLinked", why))
+            }
+            Observed::Absent => Err(self.obstacle(side, "WaitsForSite", "it has no LinkHalf yet")),
+            Observed::Unknown(why) => Err(self.obstacle(side, "SiteAway", why)),
+        }
+    }
+
+    /// What the very Database that was linked says of itself, in whichever epoch.
+    pub(super) fn heard(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+        let is_fresh = |it: &&LinkHalfStatus| {
+            it.observed_at
+                .as_ref()
+                .is_some_and(|at| self.now.duration_since(at.0) < FRESH)
+        };
+        let status = self.half(side)?.status.as_ref().filter(is_fresh);
+        let status = status
+            .ok_or_else(|| self.obstacle(side, "WaitsForSite", "its operator does not answer"))?;
+        match (&status.identity, self.status.identities.get(side.index())) {
+            (None, _) => Err(self.complaint(side, status)),
+            (Some(told), Some(pinned)) if told != pinned => Err(self.obstacle(
+                side,
+                "Replaced",
+                "it is not the Database that was linked. Delete the link and make it anew",
+            )),
+            _ => Ok(status),
+        }
+    }
+
+    /// The same, about the present decision.
+    pub(super) fn current(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+        let (status, epoch) = (self.heard(side)?, self.decision.epoch);
+        if status.epoch == Some(epoch) && self.half(side)?.spec.decision == self.decision {
+            return Ok(status);
+        }
+        if !is_applied(status) {
+            return Err(self.complaint(side, status));
+        }
+        Err(self.obstacle(
+            side,
+            "WaitsForSite",
+            format!("it has not taken up epoch {epoch}"),
+        ))
+    }
+
+    /// The same, if all is well there.
+    pub(super) fn applied(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+        let status = self.current(side)?;
+
+        if is_applied(status) {
+            Ok(status)
+        } else {
+            Err(self.complaint(side, status))
+        }
+    }
+
+    fn complaint(&self, side: Side, status: &LinkHalfStatus) -> Obstacle {
+        let said = status.conditions.first();
+        let (reason, why) = said.map_or(("WaitsForSite", ""), |it| (&it.reason, &it.message));
+        self.obstacle(side, &reason.chars().take(40).collect::<String>(), why)
+    }
+
+    /// Whether both are well and of one kind.
+    pub(super) fn compatible(&self) -> Result<(), Obstacle> {
+        let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?]
+            .map(|it| it.mechanism.as_deref().unwrap_or_default());
+        let why =
+            format!("it mirrors {target}, and the source {source}. Use the same type and version");
+        if source == target {
+            Ok(())
+        } else {
+            Err(self.obstacle(Side::Target, "Incompatible", why))
+        }
+    }
+
+    /// The mirror's status, if both are well and data moves.
+    pub(super) fn flowing(&self) -> Result<&'a LinkHalfStatus, Obstacle> {
+        let side = self.decision.writer.other();
+        if let Some(status) = self
+            .current(side)
+            .ok()
+            .filter(|it| it.flow == Some(Flow::Diverged))
+        {
+            let (said, consent) = (self.complaint(side, status).1, self.consent());
+            return Err((
+                "Diverged".to_owned(),
+                format!("{said}. To replace its data, set spec.reseed: {consent}"),
+            ));
+        }
+        self.applied(side.other())?;
+        let status = self.applied(side)?;
+        match status.flow.unwrap_or(Flow::Connecting) {
+            Flow::Replicating => Ok(status),
+            flow => Err((format!("{flow:?}"), self.complaint(side, status).1)),
+        }
+    }
+
+    /// Whether a planned switchover may begin: only in a link that is well in its present direction.
+    pub(super) fn may_switch(&self) -> Result<(), Obstacle> {
+        let (spec, mirror) = (&self.link.spec, self.decision.writer.other());
+        if self.status.abandoned_generation.is_some()
+            && self.status.abandoned_generation == self.link.metadata.generation
+        {
+            let why = "it did not get all data in time. Set spec.writer back, or raise spec.timeoutSeconds to try again";
+            return Err(self.obstacle(mirror, "SwitchoverAbandoned", why));
+        }
+        let lag = self.flowing()?.lag.clone().unwrap_or_default();
+        self.compatible()?;
+        if let Some(side) = Side::BOTH
+            .into_iter()
+            .find(|it| self.current(*it).is_ok_and(|it| !it.reversible))
+        {
+            return Err(self.obstacle(
+                side,
+                "NotGranted",
+                "a switchover needs send and receive in its LinkGrant",
+            ));
+        }
+        if lag.seconds.map_or(lag.amount == Some(0), |it| {
+            it <= spec.max_lag_seconds.into()
+        }) {
+            return Ok(());
+        }
+        Err(self.obstacle(
+            mirror,
+            "Lagging",
+            format!(
+                "its lag is {lag}, and spec.maxLagSeconds {}",
+                spec.max_lag_seconds
+            ),
+        ))
+    }
+
+    /// The fenced writer's token of this epoch.
+    pub(super) fn token(&self) -> Option<&'a String> {
+        self.current(self.decision.writer).ok()?.token.as_ref()
+    }
+
+    /// A side that knows of a decision which the hub does not: the hub's own state went back.
+    pub(super) fn ahead(&self) -> Option<Side> {
+        let is_ahead = |it: &LinkHalf| {
+            it.spec.decision.epoch >= self.decision.epoch && it.spec.decision != self.decision
+        };
+        Side::BOTH
+            .into_iter()
+            .find(|side| self.half(*side).is_ok_and(is_ahead))
+    }
+}
+
+fn is_applied(status: &LinkHalfStatus) -> bool {
+    status
+        .conditions
+        .first()
+        .is_some_and(|it| it.status == "True")
+}

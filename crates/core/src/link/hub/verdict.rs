@@ -1,0 +1,156 @@
+//! What a link's status says.
+
+use backlot_api::link::{DatabaseLinkStatus, Lag, LinkRole, Phase, Side};
+
+use super::decide::{may_force, may_reseed};
+use super::scene::{Obstacle, Scene};
+use crate::fleet::summary::line;
+use crate::status::{conditions, verdict};
+
+pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
+    let (ready, risk) = (ready(scene), split_brain(scene));
+    let is_ready = ready.is_ok();
+    let (reason, message) =
+        ready.map_or_else(|it| it, |message| ("Replicating".to_owned(), message));
+    // Parts of it are the words of a site.
+    let [reason, message] = [reason, message].map(|it| it.replace(char::is_control, " "));
+    let risk = match risk {
+        Some(why) => verdict("SplitBrainRisk", true, "NotFenced", why),
+        None => verdict(
+            "SplitBrainRisk",
+            false,
+            "OneWriter",
+            "at most one takes writes to the link's data",
+        ),
+    };
+    let (generation, mirror) = (
+        scene.link.metadata.generation,
+        scene.current(scene.decision.writer.other()),
+    );
+    let verdicts = vec![verdict("Ready", is_ready, reason, message), risk];
+    let conditions = conditions(&scene.status.conditions, verdicts, generation, scene.now);
+    let ready = conditions.iter().find(|it| it.type_ == "Ready");
+    DatabaseLinkStatus {
+        observed_generation: generation,
+        summary: ready
+            .map(|it| format!("{}: {}", it.reason, it.message))
+            .unwrap_or_default(),
+        decision: Some(scene.decision.clone()),
+        consent: scene.consent(),
+        lag: mirror.ok().and_then(|it| it.lag.clone()).map(|it| Lag {
+            unit: line(&it.unit),
+            ..it
+        }),
+        conditions,
+        ..scene.status.clone()
+    }
+}
+
+fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
+    let (spec, writer, consent) = (&scene.link.spec, scene.decision.writer, scene.consent());
+    let (from, to) = (spec.at(writer), spec.at(writer.other()));
+    let not = |reason: &str, why: String| Err((reason.to_owned(), why));
+    let or_force = |(reason, why): Obstacle| match may_force(scene) {
+        Ok(()) => (
+            reason,
+            format!(
+                "{why}. To let {} write without what it lacks, set spec.force: {consent}",
+                spec.at(spec.writer)
+            ),
+        ),
+        Err(_) => (reason, why),
+    };
+    if scene.is_consent(spec.force.as_ref()) {
+        may_force(scene)?;
+    }
+    if let Some(side) = scene.ahead() {
+        return Err(or_force(scene.obstacle(
+            side,
+            "HubBehind",
+            "it knows a later decision than the hub, which waits until both sites say the same",
+        )));
+    }
+    if scene.is_consent(spec.reseed.as_ref()) {
+        may_reseed(scene)?;
+    }
+    match scene.decision.phase {
+        Phase::Proposed if spec.writer != writer => not(
+            "NotBegun",
+            "set spec.writer back, or make the link anew".to_owned(),
+        ),
+        Phase::Proposed => scene
+            .compatible()
+            .and(not("NotBegun", "both are fit".to_owned())),
+        Phase::Seeding => scene
+            .flowing()
+            .and(not("Seeding", format!("{to} has its copy"))),
+        Phase::Ended => {
+            let away = Side::BOTH
+                .into_iter()
+                .find_map(|it| scene.half(it).err().filter(|it| it.0 == "SiteAway"));
+            not(
+                "LinkEnded",
+                format!(
+                    "it goes when both sites were told{}",
+                    away.map(|it| format!("; {}", it.1)).unwrap_or_default()
+                ),
+            )
+        }
+        Phase::Switching => {
+            Side::BOTH
+                .into_iter()
+                .try_for_each(|it| scene.heard(it).map(drop))
+                .map_err(or_force)?;
+            let step = if scene.token().is_some() {
+                "is fenced, and the last data moves"
+            } else {
+                "is being fenced"
+            };
+            not("SwitchingOver", format!("{from} {step}"))
+        }
+        Phase::Forced => {
+            scene.applied(writer).map_err(or_force)?;
+            let other = split_brain(scene).unwrap_or_else(|| {
+                format!("{to} is fenced. Save what only it has, then set spec.reseed: {consent}")
+            });
+            not("NeedsReseed", format!("{from} takes writes; {other}"))
+        }
+        Phase::Mirroring if spec.writer != writer => {
+            scene.may_switch().map_err(or_force)?;
+            not("SwitchingOver", format!("{from} is to be fenced"))
+        }
+        Phase::Mirroring => {
+            let lag = scene
+                .flowing()
+                .map_err(or_force)?
+                .lag
+                .clone()
+                .unwrap_or_default();
+            Ok(format!("{from} to {to}, lag {lag}"))
+        }
+    }
+}
+
+/// Why the other may take writes, too.
+fn split_brain(scene: &Scene<'_>) -> Option<String> {
+    let (phase, other) = (scene.decision.phase, scene.decision.writer.other());
+    let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::takes_writes);
+    let was_at_risk = scene.status.is("SplitBrainRisk");
+    let is_just_forced =
+        phase == Phase::Forced && scene.status.decision.as_ref() != Some(&scene.decision);
+    let is_at_risk = match scene.heard(other) {
+        _ if phase == Phase::Proposed => false,
+        Err((reason, _)) if ["Released", "Replaced"].contains(&&*reason) => true,
+        Ok(it) if writes(it.role) && !matches!(phase, Phase::Seeding | Phase::Ended) => true,
+        Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(scene.decision.epoch) => {
+            false
+        }
+        _ => was_at_risk || is_just_forced,
+    };
+    is_at_risk.then(|| {
+        format!(
+            "{} is not known to be fenced: keep clients away from it",
+            scene.link.spec.at(other)
+        )
+    })
+}

@@ -1,0 +1,107 @@
+//! A cluster's link as its site has accepted it. It is kept in the cluster's Secret, so that it stays with the data.
+
+use std::collections::BTreeMap;
+
+use backlot_api::link::{Door, LinkHalfSpec, LinkRole, Linked};
+use backlot_standard::link::{Link, LinkView};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::keys::Keys;
+use crate::gates;
+use crate::snapshot::{Snapshot, entry};
+
+/// The last link of a cluster. It stays when that is over: a member that was away must hear so.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LinkRecord {
+    /// The newest half.
+    pub half: LinkHalfSpec,
+    /// What members are told.
+    pub view: LinkView,
+    /// The door, while it is granted.
+    pub(crate) door: Option<Door>,
+    /// Whether all its data is the link's: it was the writer, or was seen empty while it was fenced.
+    pub(super) has_joined: bool,
+    pub(super) is_whole: bool,
+    pub(super) is_copy: bool,
+    pub(super) seeded_at: Option<Time>,
+    /// Absent when the link is over.
+    pub(super) keys: Option<Keys>,
+}
+
+impl LinkRecord {
+    /// Its key in the cluster's Secret. It does not pass to a cluster that is restored in place.
+    pub const ENTRY: &str = "link.json";
+
+    /// The one that a cluster's Secret has.
+    pub fn of(secret: Option<&Secret>) -> Option<Self> {
+        serde_json::from_slice(entry(secret?, Self::ENTRY)?).ok()
+    }
+
+    pub(crate) fn within(snapshot: &Snapshot) -> Option<Self> {
+        Self::of(snapshot.objects.secret.as_deref())
+    }
+
+    /// One that changes nothing yet; without keys, one that is over.
+    pub(super) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
+        let link = Link {
+            id: id_of(half),
+            epoch: half.decision.epoch,
+            role: if keys.is_some() {
+                LinkRole::Writer
+            } else {
+                LinkRole::Unlinked
+            },
+            include: half.include.clone(),
+            ..Link::default()
+        };
+        Self {
+            half: half.clone(),
+            view: LinkView {
+                link,
+                serial,
+                ..LinkView::default()
+            },
+            door: None,
+            has_joined: false,
+            is_whole: false,
+            is_copy: false,
+            seeded_at: None,
+            keys,
+        }
+    }
+
+    /// What the cluster is.
+    pub fn role(&self) -> LinkRole {
+        self.view.link.role
+    }
+
+    /// Whether the link is over.
+    pub fn is_over(&self) -> bool {
+        self.role() == LinkRole::Unlinked
+    }
+
+    /// What the Database's status says.
+    pub(crate) fn status(self) -> Option<Linked> {
+        (!self.is_over()).then_some(Linked {
+            role: self.role(),
+            name: self.half.link,
+            peer: self.half.peer,
+            copy: self.is_copy,
+            seeded_at: self.seeded_at,
+        })
+    }
+
+    /// The files that members get.
+    pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
+        self.keys.as_ref()?.files()
+    }
+}
+
+/// What members know a link by.
+pub(super) fn id_of(half: &LinkHalfSpec) -> String {
+    gates::hash(&json!(half.link_uid))
+}

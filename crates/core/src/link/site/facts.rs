@@ -1,0 +1,232 @@
+//! What a site knows when it looks at a half.
+
+use backlot_api::link::{Family, LinkGrantSpec, LinkHalf, LinkHalfSpec};
+use backlot_standard::changes::line;
+use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mirror};
+use backlot_standard::manifest::Elections;
+use backlot_standard::request::MemberState;
+use backlot_standard::result::Role;
+use jiff::Timestamp;
+
+use crate::link::door;
+use crate::link::record::LinkRecord;
+use crate::snapshot::{ExposurePolicy, Snapshot};
+use crate::wanted::Wanted;
+use crate::{cluster, origin};
+
+/// Reason and message.
+pub(super) type Refusal = (&'static str, String);
+
+/// Everything that a step depends on.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The time.
+    pub now: Timestamp,
+    /// The half.
+    pub half: &'a LinkHalf,
+    /// The grant of its name.
+    pub grant: Option<&'a LinkGrantSpec>,
+    /// The Database of its name.
+    pub end: Option<&'a End>,
+    /// For a key.
+    pub random: [u8; 32],
+}
+
+/// A Database, as far as its link cares.
+#[derive(Clone, Debug, Default)]
+pub struct End {
+    /// UID of its cluster.
+    pub cluster_uid: String,
+    /// Name of its engine.
+    pub engine: String,
+    /// Version of that.
+    pub version: String,
+    /// What its image offers.
+    pub links: Links,
+    /// Whether its agents elect a leader, who may be any member.
+    pub elects: bool,
+    /// Why no link can begin now.
+    pub unfit: Option<&'static str>,
+    /// What its Secret holds.
+    pub record: Option<LinkRecord>,
+    /// Which doors may be opened.
+    pub policy: ExposurePolicy,
+    /// Where its door is.
+    pub addresses: Vec<String>,
+    /// All that are not gone for good.
+    pub members: Vec<Member>,
+}
+
+/// One of its members.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Its name.
+    pub name: String,
+    /// Its component.
+    pub component: String,
+    /// Whether that is the binding's.
+    pub has_data: bool,
+    /// Whether it says that it leads.
+    pub leads: bool,
+    /// Whether it has joined, and serves.
+    pub is_ready: bool,
+    /// What it says of its link; absent while it is not heard.
+    pub report: Option<LinkReport>,
+}
+
+impl End {
+    /// Of a Database whose members follow a spec.
+    pub fn of(snapshot: &Snapshot, wanted: &Wanted) -> Self {
+        let (manifest, record) = (&wanted.manifest, LinkRecord::within(snapshot));
+        let groups = snapshot
+            .database
+            .status
+            .as_ref()
+            .map_or(&[][..], |it| &it.groups);
+        let all = groups
+            .iter()
+            .flat_map(|group| group.members.iter().map(move |it| (group, it)));
+        let members = all
+            .filter(|(_, it)| it.state != MemberState::Left)
+            .map(|(group, member)| {
+                let status = cluster::member_status(snapshot, member);
+                Member {
+                    name: member.name.clone(),
+                    component: group.component.clone(),
+                    has_data: group.component == manifest.bound_component(),
+                    leads: status
+                        .and_then(|it| it.role.as_ref())
+                        .is_some_and(|it| it.role == Role::Leader),
+                    is_ready: member.state == MemberState::Joined
+                        && status.is_some_and(cluster::is_ready),
+                    report: status.and_then(|it| it.link.clone()),
+                }
+            });
+        let elects = manifest.elections == Elections::Agent;
+        let unfit = if !groups.iter().any(|it| it.founded)
+            || origin::unfinished(&snapshot.database).is_some()
+        {
+            Some("the Database is still being made")
+        } else if elects && groups.iter().all(|it| it.lease_milliseconds.is_none()) {
+            Some("it was founded without elections. Restore a backup into a new Database")
+        } else {
+            (wanted.paused || wanted.stopped)
+                .then_some("the Database is paused or stopped, so its members are told nothing")
+        };
+        let door = record.as_ref().and_then(|it| it.door.as_ref());
+        Self {
+            cluster_uid: wanted.cluster_uid.clone(),
+            engine: manifest.engine.clone(),
+            version: manifest.version.clone(),
+            links: manifest.links.clone().unwrap_or_default(),
+            elects,
+            unfit,
+            policy: snapshot.operator.exposure.clone(),
+            addresses: door
+                .and_then(|it| door::addresses(it, snapshot, wanted))
+                .unwrap_or_default(),
+            record,
+            members: members.collect(),
+        }
+    }
+
+    /// How its image does what the half asks for.
+    pub(super) fn mirror(&self, half: &LinkHalfSpec) -> Result<&Mirror, Refusal> {
+        let (engine, family) = (&self.engine, half.family);
+        let Some(mirror) = self
+            .links
+            .mirror
+            .as_ref()
+            .filter(|_| family == Family::Mirror)
+        else {
+            let instead = self
+                .links
+                .instead
+                .get(&family)
+                .map_or("Restore its backups at the other site", |it| it);
+            return Err((
+                "Unsupported",
+                format!("spec.family: this image of {engine} has no {family:?}. {instead}"),
+            ));
+        };
+        if mirror.selects.is_none() && !half.include.is_empty() {
+            return Err((
+                "Unsupported",
+                format!("spec.include: {engine} mirrors all or nothing. Make the link without it"),
+            ));
+        }
+        Ok(mirror)
+    }
+
+    /// What the peer must have, too.
+    pub(super) fn mechanism(&self, mirror: &Mirror) -> String {
+        let line = mirror
+            .same_line
+            .then(|| format!(" {}", line(&self.version)));
+        format!(
+            "{}{} by {}",
+            self.engine,
+            line.unwrap_or_default(),
+            mirror.mechanism
+        )
+    }
+
+    /// Whether every member is as the link says. One that is not heard may come back with an older view.
+    pub(super) fn has_confirmed(&self, link: &Link) -> bool {
+        !self.members.is_empty() && self.members.iter().all(|it| it.answer(link).is_some())
+    }
+
+    /// What members say, once all have confirmed: no if one does, else yes if one does.
+    pub(super) fn says(
+        &self,
+        link: &Link,
+        word: impl Fn(&LinkOutput) -> Option<bool>,
+    ) -> Option<bool> {
+        let words = self.members.iter().filter_map(|it| word(it.answer(link)?));
+        words.min().filter(|_| self.has_confirmed(link))
+    }
+
+    /// Above that of every link that record or members know.
+    pub(super) fn next_serial(&self) -> u64 {
+        let reported = self
+            .members
+            .iter()
+            .filter_map(|it| Some(it.report.as_ref()?.serial));
+        let all = reported.chain(self.record.as_ref().map(|it| it.view.serial));
+        all.max().unwrap_or(0).saturating_add(1)
+    }
+}
+
+impl Member {
+    /// What it says to this very link, epoch and token.
+    pub(super) fn answer(&self, link: &Link) -> Option<&LinkOutput> {
+        let report = self.report.as_ref()?;
+        (report.applied && report.link == *link).then_some(&report.output)
+    }
+}
+
+impl<'a> Facts<'a> {
+    /// The grant, if it is for the peer of this half.
+    pub(super) fn grant_for(&self, half: &LinkHalfSpec) -> Option<&'a LinkGrantSpec> {
+        self.grant.filter(|it| it.peer == half.peer)
+    }
+
+    /// Whether the owner allows what a half asks for.
+    pub(super) fn check_grant(&self, half: &LinkHalfSpec) -> Result<(), Refusal> {
+        let sends = half.decision.writer == half.side;
+        if self
+            .grant_for(half)
+            .is_some_and(|it| if sends { it.send } else { it.receive })
+        {
+            return Ok(());
+        }
+        let name = self.half.metadata.name.as_deref().unwrap_or_default();
+        let (peer, right) = (&half.peer, if sends { "send" } else { "receive" });
+        Err((
+            "NotGranted",
+            format!(
+                "its owner must write a LinkGrant named {name}, with the peer {peer} and {right}: true"
+            ),
+        ))
+    }
+}

@@ -1,0 +1,186 @@
+//! The status of a half. The hub moves writes on its word, so a token is told only when every member stands for it.
+
+use backlot_api::link::{Identity, Lag, LinkHalfStatus, LinkRole, Phase};
+use backlot_standard::link::{Link, is_token};
+use jiff::SignedDuration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::facts::{End, Facts, Member, Refusal};
+use crate::link::door;
+use crate::link::record::LinkRecord;
+use crate::status::{conditions, verdict};
+
+/// After so long a status is written although it says the same: the hub must tell a quiet site from a dead operator.
+const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
+
+pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> LinkHalfStatus {
+    let before = facts.half.status.clone().unwrap_or_default();
+    let mut status = LinkHalfStatus::default();
+    let outcome = own.and_then(|record| {
+        let end = facts.end.ok_or(("DatabaseNotFound", String::new()))?;
+        status = observed(facts, end, &record);
+        check_spec(facts, end, &record)?;
+        check_members(end, &record)
+    });
+    let applied = match outcome {
+        Ok(message) => verdict("Applied", true, "Applied", message),
+        Err((reason, message)) => verdict("Applied", false, reason, message),
+    };
+    status.conditions = conditions(
+        &before.conditions,
+        vec![applied],
+        facts.half.metadata.generation,
+        facts.now,
+    );
+    status.observed_at = before
+        .observed_at
+        .clone()
+        .filter(|it| facts.now.duration_since(it.0) < HEARTBEAT);
+    if status != before {
+        status.observed_at = Some(Time(facts.now));
+    }
+    status
+}
+
+fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus {
+    let (link, mirror) = (&record.view.link, end.links.mirror.as_ref());
+    let answers = end.members.iter().filter_map(|it| it.answer(link));
+    let copier = answers
+        .filter(|it| it.flow.is_some() && link.role == LinkRole::Mirror)
+        .max_by_key(|it| it.lag);
+    // Any member may be elected next, so silence is a no.
+    let has_reached = end.says(link, |it| it.reached.or(end.elects.then_some(false))) == Some(true);
+    LinkHalfStatus {
+        identity: record.keys.as_ref().map(|it| Identity {
+            cluster_uid: end.cluster_uid.clone(),
+            public_key: it.public(),
+        }),
+        mechanism: mirror.map(|it| end.mechanism(it)),
+        addresses: end.addresses.clone(),
+        reversible: facts
+            .grant_for(&record.half)
+            .is_some_and(|it| it.send && it.receive),
+        whole: record.is_whole,
+        epoch: Some(link.epoch),
+        role: Some(link.role),
+        confirmed: end.has_confirmed(link),
+        token: token(end, link),
+        reached: link.token.clone().filter(|_| has_reached),
+        flow: copier.and_then(|it| it.flow),
+        lag: copier.zip(mirror).map(|(it, mirror)| Lag {
+            seconds: it.lag_seconds,
+            amount: it.lag,
+            unit: mirror.lag_unit.clone(),
+        }),
+        ..LinkHalfStatus::default()
+    }
+}
+
+fn token(end: &End, link: &Link) -> Option<String> {
+    let mut tokens = end
+        .members
+        .iter()
+        .filter(|it| it.has_data)
+        .map(|it| it.answer(link)?.token.as_ref());
+    let first = tokens.next()?.filter(|it| is_token(it))?;
+    let is_fenced = link.role == LinkRole::Fenced && link.serves && end.has_confirmed(link);
+    (is_fenced && tokens.all(|it| it == Some(first))).then(|| first.clone())
+}
+
+fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), Refusal> {
+    let (half, grant) = (&record.half, facts.grant_for(&record.half));
+    if half.decision.phase == Phase::Ended {
+        return Err((
+            "LinkEnded",
+            "the link is deleted. To let this copy take writes, delete this LinkHalf".to_owned(),
+        ));
+    }
+    facts.check_grant(half)?;
+    if half.decision != facts.half.spec.decision {
+        let (told, kept) = (facts.half.spec.decision.epoch, half.decision.epoch);
+        return Err((
+            "OtherEpoch",
+            format!(
+                "epoch {told} of its LinkHalf does not follow from epoch {kept}, which it keeps"
+            ),
+        ));
+    }
+    if let Some(why) = grant.and_then(|it| door::why_not(it.door.as_ref()?, &end.policy)) {
+        return Err(("DoorRefused", format!("its LinkGrant, {why}")));
+    }
+    let worker = end
+        .mirror(half)?
+        .worker
+        .as_ref()
+        .filter(|_| grant.is_some_and(|it| it.receive));
+    if let Some(worker) =
+        worker.filter(|worker| end.members.iter().all(|it| it.component != **worker))
+    {
+        return Err((
+            "WorkerMissing",
+            format!(
+                "set spec.components.{worker}.members of the Database to 1: that member copies"
+            ),
+        ));
+    }
+    if let Some(why) = end.unfit {
+        return Err(("DatabaseNotReady", why.to_owned()));
+    }
+    if record.door.is_some() && end.addresses.is_empty() {
+        return Err((
+            "DoorPending",
+            "its door has no address yet; if this lasts, see the events of its Services".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// What members say, if all are as they should be.
+fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
+    let (link, role) = (&record.view.link, record.role());
+    let words = |it: &Member| {
+        Some(format!(
+            ": {}",
+            it.report.as_ref()?.output.message.as_ref()?
+        ))
+    };
+    let any_words = end.members.iter().find_map(words).unwrap_or_default();
+    if let Some(seed) = record
+        .view
+        .seed
+        .as_ref()
+        .filter(|_| role == LinkRole::Seeding)
+    {
+        return Err((
+            "Seeding",
+            format!("{} makes the first copy{any_words}", seed.member),
+        ));
+    }
+    if let Some(late) = end
+        .members
+        .iter()
+        .find(|it| it.answer(link).is_none() || !it.is_ready)
+    {
+        let said = words(late).unwrap_or_default();
+        return Err((
+            "MembersNotReady",
+            format!("{} is not ready as {role:?}{said}", late.name),
+        ));
+    }
+    if !record.has_joined && record.half.side != record.half.decision.writer {
+        return match end.says(link, |it| it.empty) {
+            Some(true) => Ok("it is empty".to_owned()),
+            Some(false) => Err((
+                "NotEmpty",
+                format!(
+                    "a link replaces no data that clients have made; use a new Database{any_words}"
+                ),
+            )),
+            None => Err((
+                "MembersNotReady",
+                format!("no member has said that it is empty{any_words}"),
+            )),
+        };
+    }
+    Ok(format!("it is {role:?}{any_words}"))
+}

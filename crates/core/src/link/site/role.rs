@@ -1,0 +1,153 @@
+//! What a cluster is to be, by the hub's decision and its owner's grant.
+//!
+//! Invariants: data that was never the link's is replaced only after every member was fenced and it was then found empty; a grant
+//! that is withdrawn stops the data, and lets nobody write who did not.
+
+use backlot_api::link::{LinkRole, Phase};
+use backlot_standard::link::{Seed, is_token};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::facts::{End, Facts};
+use crate::link::door;
+use crate::link::record::LinkRecord;
+
+/// How much the serial rises when a cluster joins: members then refuse a record of before, and the end of that, too.
+const JOINED: u64 = 2;
+
+/// The record one step on.
+pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {
+    let mut next = stored.clone();
+    accept(facts, &mut next);
+    let (grant, decision) = (facts.grant_for(&next.half), next.half.decision.clone());
+    let (sends, receives) = grant.map_or((false, false), |it| (it.send, it.receive));
+    let (phase, is_writer) = (decision.phase, decision.writer == next.half.side);
+    let mut reports = end.members.iter().filter_map(|it| it.report.as_ref());
+    if !next.has_joined
+        && reports
+            .any(|it| it.link.id == next.view.link.id && it.serial == next.view.serial + JOINED)
+    {
+        // The record is of a backup, and its role of no worth.
+        join(&mut next);
+        next.view.link.role = LinkRole::Fenced;
+    }
+    if phase == Phase::Ended && (is_writer || !next.has_joined) {
+        return LinkRecord::new(&next.half, end.next_serial(), None);
+    }
+    if is_writer && phase != Phase::Proposed {
+        join(&mut next);
+    }
+    let was = next.role();
+    let role = match phase {
+        Phase::Proposed => was,
+        _ if is_writer && phase != Phase::Switching => LinkRole::Writer,
+        _ if !receives && was.takes_writes() => LinkRole::Writer,
+        _ if !receives || is_writer => LinkRole::Fenced,
+        Phase::Seeding => seed(end, &mut next),
+        // Its data is its own, until a seed.
+        _ if !next.has_joined => was,
+        Phase::Mirroring | Phase::Switching => LinkRole::Mirror,
+        Phase::Forced | Phase::Ended => LinkRole::Fenced,
+    };
+    let is_in_step = is_writer || matches!(phase, Phase::Mirroring | Phase::Switching);
+    next.is_whole = next.has_joined && role != LinkRole::Seeding && (next.is_whole || is_in_step);
+    next.is_copy = role.dials() || next.is_copy && role == LinkRole::Fenced;
+    if stored.role().dials()
+        && stored.half.decision.phase == Phase::Seeding
+        && phase != Phase::Seeding
+    {
+        next.seeded_at = Some(Time(facts.now));
+    }
+    let is_open = sends && phase != Phase::Ended;
+    let granted = grant.and_then(|it| it.door.clone()).filter(|_| is_open);
+    next.door = granted.filter(|it| door::why_not(it, &end.policy).is_none());
+    next.view.addresses = if role.dials() {
+        next.half.peer_addresses.clone()
+    } else {
+        vec![]
+    };
+    let awaits = role == LinkRole::Mirror && phase == Phase::Switching;
+    let link = &mut next.view.link;
+    link.role = role;
+    // Writes that the decision does not allow get no new epoch: members that know a later one than the record must refuse them.
+    if !role.takes_writes() || !next.has_joined || is_writer && phase != Phase::Switching {
+        link.epoch = decision.epoch;
+    }
+    link.serves = is_open && is_writer && !matches!(phase, Phase::Proposed | Phase::Forced);
+    link.token = next.half.token.clone().filter(|it| awaits && is_token(it));
+    next
+}
+
+fn join(record: &mut LinkRecord) {
+    if !std::mem::replace(&mut record.has_joined, true) {
+        record.view.serial += JOINED;
+    }
+}
+
+/// Takes from the half what may change, unless it is old. The peer's first identity is pinned.
+fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
+    let (told, kept) = (&facts.half.spec, &mut record.half);
+    let Some(keys) = &mut record.keys else { return };
+    let is_current = told.decision == kept.decision || told.decision.epoch > kept.decision.epoch;
+    if told.link_uid == kept.link_uid && is_current {
+        if let Some(peer) = told
+            .peer_identity
+            .as_ref()
+            .filter(|_| record.view.peer.is_empty())
+            && keys.agree(&peer.public_key).is_some()
+        {
+            record.view.peer.clone_from(&peer.cluster_uid);
+            kept.peer_identity = Some(peer.clone());
+        }
+        if !record.view.peer.is_empty() || told.decision.phase == Phase::Ended {
+            (kept.decision, kept.token) = (told.decision.clone(), told.token.clone());
+            kept.peer_addresses.clone_from(&told.peer_addresses);
+        }
+    }
+    if keys.renew(facts.now) || record.view.trusted.is_empty() {
+        record.view.trusted = keys.trusted();
+    }
+}
+
+/// The way to a mirror: all are fenced, one member copies, all follow.
+fn seed(end: &End, record: &mut LinkRecord) -> LinkRole {
+    let (view, epoch) = (&mut record.view, record.half.decision.epoch);
+    let (link, begun) = (
+        &view.link,
+        view.seed.as_ref().filter(|it| it.epoch == epoch),
+    );
+    if let Some(seed) = begun {
+        let seeder = end.members.iter().find(|it| it.name == seed.member);
+        if link.role == LinkRole::Mirror
+            || seeder.and_then(|it| it.report.as_ref()?.seeded.as_ref()) == Some(seed)
+        {
+            return LinkRole::Mirror;
+        }
+        if seeder.is_some() {
+            return LinkRole::Seeding;
+        }
+    }
+    if !record.has_joined {
+        match end.says(link, |it| it.empty) {
+            Some(true) => {}
+            Some(false) => return LinkRole::Writer,
+            None => return link.role,
+        }
+    }
+    let is_fenced = (link.role, link.epoch) == (LinkRole::Fenced, epoch) && end.has_confirmed(link);
+    // A follower leaves the others their leader meanwhile.
+    let seeder = end
+        .members
+        .iter()
+        .filter(|it| it.has_data)
+        .min_by_key(|it| (!it.is_ready, it.leads));
+    let Some(seeder) = seeder.filter(|_| is_fenced) else {
+        return LinkRole::Fenced;
+    };
+    view.seed = Some(Seed {
+        serial: view.serial,
+        epoch,
+        member: seeder.name.clone(),
+    });
+    join(record);
+    LinkRole::Seeding
+}

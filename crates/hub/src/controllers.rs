@@ -1,0 +1,51 @@
+//! How the hub runs a controller of one of its own kinds.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use backlot_kubeio::cache::{self, Cache, Grouping, Rules};
+use backlot_kubeio::controller::{Controller, work};
+use backlot_kubeio::queue::{Queue, Rank};
+use kube::runtime::watcher::Config;
+use kube::{Api, Client, Resource};
+use serde::de::DeserializeOwned;
+
+/// Watches a kind, and has so many workers reconcile it from now on; answers its cache.
+pub(crate) fn start<K, C>(
+    client: &Client,
+    workers: usize,
+    controller: impl FnOnce(Arc<Cache<K>>) -> C,
+) -> Arc<Cache<K>>
+where
+    K: Resource<DynamicType = ()>
+        + Clone
+        + Debug
+        + PartialEq
+        + DeserializeOwned
+        + Send
+        + Sync
+        + 'static,
+    C: Controller,
+{
+    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let queue = Arc::new(Queue::new(|_| Rank::Urgent));
+    let controller = Arc::new(controller(Arc::clone(&cache)));
+    for _ in 0..workers {
+        let (_, no_leader) = tokio::sync::watch::channel(None);
+        tokio::spawn(work(
+            Arc::clone(&controller),
+            Arc::clone(&queue),
+            no_leader,
+            |_| {},
+        ));
+    }
+    let touched = move |key| queue.touch_paced(&key);
+    tokio::spawn(cache::keep(
+        Api::all(client.clone()),
+        String::new(),
+        Config::default(),
+        Arc::clone(&cache),
+        touched,
+    ));
+    cache
+}

@@ -1,0 +1,133 @@
+//! Looks after the link of each Database; what is to be done is decided in `backlot_core::link::site`.
+//!
+//! Members are told by the Database's own reconcile, which finds the record in the cluster's Secret.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlot_api::labels::UNLINK;
+use backlot_api::link::LinkHalf;
+use backlot_core::link::hub::new_half;
+use backlot_core::link::record::LinkRecord;
+use backlot_core::link::site::{self, End, Facts, Step};
+use backlot_core::{names, validate};
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller;
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use serde_json::json;
+
+use crate::agents::Agents;
+use crate::context::Operator;
+
+/// Pause between two looks at a link of which nobody tells news.
+const AGAIN: Option<Duration> = Some(Duration::from_secs(15));
+
+/// The controller of halves; its keys are those of Databases.
+pub struct Links<A>(pub Arc<Operator<A>>);
+
+impl<A: Agents> Controller for Links<A> {
+    const NAME: &'static str = "link";
+    const LEADER_ONLY: bool = true;
+    type Error = kube::Error;
+
+    async fn reconcile(&self, key: &Key, epoch: u64) -> kube::Result<Option<Duration>> {
+        let (operator, caches) = (&self.0, &self.0.caches);
+        let name = names::cluster_secret(&key.name);
+        // Asked before they are read: a grant that is not listed yet would look withdrawn.
+        let are_known = caches.know_links(&key.namespace);
+        let secret = caches
+            .secrets
+            .group(key)
+            .into_iter()
+            .find(|it| it.name_any() == name);
+        let recorded = LinkRecord::of(secret.as_deref())
+            .filter(|it| !it.is_over() && caches.databases.get(key).is_some());
+        let api = Api::<LinkHalf>::namespaced(operator.client.clone(), &key.namespace);
+        let half = match (caches.link_halves.get(key), recorded) {
+            (None, None) => return Ok(None),
+            _ if !are_known => return Ok(AGAIN),
+            (Some(half), _) => half,
+            // Its absence releases nobody, and people need it to do that.
+            (None, Some(record)) => {
+                let half = new_half(&key.namespace, &key.name, record.half);
+                return api
+                    .create(&PostParams::default(), &half)
+                    .await
+                    .map(|_| AGAIN);
+            }
+        };
+        let snapshot = operator
+            .snapshot(key, epoch)
+            .filter(|it| it.database.metadata.deletion_timestamp.is_none());
+        let secret = snapshot.as_ref().and_then(|it| it.objects.secret.as_ref());
+        let end = secret
+            .and(snapshot.as_ref())
+            .and_then(|it| Some(End::of(it, &validate::routed(it)?)));
+        let grant = caches.link_grants.get(key);
+        match site::step(&Facts {
+            now: Timestamp::now(),
+            half: &half,
+            grant: grant.as_ref().map(|it| &it.spec),
+            end: end.as_ref(),
+            random: rand::random(),
+        }) {
+            Step::Store(record) => {
+                let text =
+                    ByteString(serde_json::to_vec(&record).map_err(kube::Error::SerdeError)?);
+                let metadata = json!({"resourceVersion": secret.and_then(kube::ResourceExt::resource_version)});
+                let patch =
+                    Patch::Merge(json!({"metadata": metadata, "data": {LinkRecord::ENTRY: text}}));
+                let secrets = Api::<Secret>::namespaced(operator.client.clone(), &key.namespace);
+                secrets
+                    .patch(&name, &PatchParams::default(), &patch)
+                    .await?;
+                tracing::info!(database = %key, link = record.half.link, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
+            }
+            Step::Tell(status) => {
+                let told = LinkHalf {
+                    status: Some(*status),
+                    ..LinkHalf::clone(&half)
+                };
+                caches.link_halves.advance(
+                    &half,
+                    api.replace_status(&key.name, &PostParams::default(), &told)
+                        .await?,
+                );
+            }
+            // Of a Database that cannot be judged now, it is not known whether the half holds it.
+            Step::Remove if end.is_some() || LinkRecord::of(secret.map(|it| &**it)).is_none() => {
+                remove(&api, &half).await?
+            }
+            Step::Remove | Step::Rest => {}
+        }
+        Ok(AGAIN)
+    }
+}
+
+/// The finalizer goes first, so that this is never taken for a person's deletion.
+async fn remove(api: &Api<LinkHalf>, half: &LinkHalf) -> kube::Result<()> {
+    let (name, resource_version) = (half.name_any(), half.resource_version());
+    let others: Vec<_> = half
+        .finalizers()
+        .iter()
+        .filter(|it| *it != UNLINK)
+        .collect();
+    if others.len() < half.finalizers().len() {
+        let patch =
+            json!({"metadata": {"resourceVersion": resource_version, "finalizers": others}});
+        api.patch(&name, &PatchParams::default(), &Patch::Merge(patch))
+            .await?;
+    } else if half.metadata.deletion_timestamp.is_none() {
+        let this_one = Preconditions {
+            uid: half.uid(),
+            resource_version,
+        };
+        api.delete(&name, &DeleteParams::default().preconditions(this_one))
+            .await?;
+    }
+    Ok(())
+}
