@@ -17,8 +17,24 @@ use super::scene::{Obstacle, Scene};
 /// decides with the other.
 const FORCED_LEAP: u64 = 10;
 
-/// Makes the next decision, if one is due.
+/// Makes the next decision, if one is due, and pins who it is about.
 pub(super) fn decide(scene: &mut Scene<'_>) {
+    advance(scene);
+    if !matches!(scene.decision.phase, Phase::Proposed | Phase::Ended)
+        && scene.status.identities.is_empty()
+    {
+        // A hub that has forgotten one goes by what the other end was told.
+        let identity = |side: Side| {
+            let told = scene.half(side.other()).ok()?.spec.peer_identity.as_ref();
+            told.or_else(|| scene.heard(side).ok()?.identity.as_ref())
+                .cloned()
+        };
+        let both: Option<Vec<_>> = Side::BOTH.into_iter().map(identity).collect();
+        scene.status.identities = both.unwrap_or_default();
+    }
+}
+
+fn advance(scene: &mut Scene<'_>) {
     let (spec, Decision { writer, phase, .. }) = (&scene.link.spec, scene.decision.clone());
     let told = Side::BOTH.map(|it| scene.half(it).ok().map(|it| &it.spec));
     if scene.is_consent(spec.force.as_ref()) && may_force(scene).is_ok() {
@@ -34,10 +50,6 @@ pub(super) fn decide(scene: &mut Scene<'_>) {
             && source.decision == target.decision
         {
             scene.decision = source.decision.clone();
-            scene.status.identities = [target, source]
-                .iter()
-                .filter_map(|it| it.peer_identity.clone())
-                .collect();
             // The spec is as old as the status was.
             scene.status.abandoned_generation = scene.link.metadata.generation;
         }
@@ -48,8 +60,6 @@ pub(super) fn decide(scene: &mut Scene<'_>) {
         Phase::Ended => {}
         _ if scene.link.metadata.deletion_timestamp.is_some() => go(scene, writer, Phase::Ended),
         Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
-            let identities = Side::BOTH.map(|it| scene.current(it).ok()?.identity.clone());
-            scene.status.identities = identities.into_iter().flatten().collect();
             go(scene, writer, Phase::Seeding);
         }
         Phase::Switching => conclude(scene),
