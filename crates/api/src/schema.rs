@@ -88,8 +88,8 @@ pub fn moment(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "string", "format": "date-time", "maxLength": 40, "nullable": true})
 }
 
-/// Names within an engine, with `*` for any characters.
+/// Names within an engine, or their beginnings with `*`: engines grant rights no finer.
 pub fn patterns(_: &mut SchemaGenerator) -> Schema {
-    let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._*-]+$"});
+    let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._-]+[*]?$"});
     json_schema!({"type": "array", "maxItems": 32, "items": item})
 }

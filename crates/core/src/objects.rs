@@ -100,9 +100,14 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY));
     let key = key.or(is_bad::<LinkRecord>(secret, LinkRecord::ENTRY).then_some(LinkRecord::ENTRY));
     let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
+    let then = if key == LinkRecord::ENTRY {
+        "give up the link"
+    } else {
+        "have it made anew"
+    };
     let name = secret.name_any();
     let message = format!(
-        "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to have it made anew"
+        "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to {then}"
     );
     Some(stuck("SecretUnreadable", message))
 }

@@ -44,8 +44,9 @@ impl<A: Agents> Controller for Links<A> {
             .group(key)
             .into_iter()
             .find(|it| it.name_any() == name);
-        let recorded = LinkRecord::of(secret.as_deref())
-            .filter(|it| !it.is_over() && caches.databases.get(key).is_some());
+        let recorded = LinkRecord::of(secret.as_deref()).filter(|it| !it.is_over());
+        let is_linked = recorded.is_some();
+        let recorded = recorded.filter(|_| caches.databases.get(key).is_some());
         let api = Api::<LinkHalf>::namespaced(operator.client.clone(), &key.namespace);
         let half = match (caches.link_halves.get(key), recorded) {
             (None, None) => return Ok(None),
@@ -67,6 +68,7 @@ impl<A: Agents> Controller for Links<A> {
         let end = secret
             .and(snapshot.as_ref())
             .and_then(|it| Some(End::of(it, &validate::routed(it)?)));
+        let is_given_up = snapshot.is_none() && half.metadata.deletion_timestamp.is_some();
         let grant = caches.link_grants.get(key);
         match site::step(&Facts {
             now: Timestamp::now(),
@@ -98,8 +100,8 @@ impl<A: Agents> Controller for Links<A> {
                         .await?,
                 );
             }
-            // Of a Database that cannot be judged now, it is not known whether the half holds it.
-            Step::Remove if end.is_some() || LinkRecord::of(secret.map(|it| &**it)).is_none() => {
+            // Volumes that were retained must hear of the end when they are taken back.
+            Step::Remove if end.is_some() || !is_linked || is_given_up => {
                 remove(&api, &half).await?
             }
             Step::Remove | Step::Rest => {}

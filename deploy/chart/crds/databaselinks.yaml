@@ -54,10 +54,10 @@ spec:
                 type: string
               include:
                 default: []
-                description: 'What is mirrored, where the type can choose: names, with * for any characters. All when empty. Immutable.'
+                description: 'What is mirrored, where the type can choose: names, or beginnings with *. All when empty. Immutable.'
                 items:
                   maxLength: 249
-                  pattern: ^[a-zA-Z0-9._*-]+$
+                  pattern: ^[a-zA-Z0-9._-]+[*]?$
                   type: string
                 maxItems: 32
                 type: array
@@ -139,7 +139,7 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: 'spec.target: name another Database than spec.source'
-              rule: self.source != self.target
+              rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.family, source, target and include are immutable. To switch over, set spec.writer
               rule: self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
           status:
@@ -191,6 +191,11 @@ spec:
               consent:
                 default: ''
                 description: For spec.force or spec.reseed. It holds for this link and epoch only.
+                type: string
+              consentWaitsSince:
+                description: Since when the spec has it, and it cannot act. After a minute it is void.
+                format: date-time
+                nullable: true
                 type: string
               decision:
                 description: The newest decision.
@@ -278,6 +283,12 @@ spec:
                 default: ''
                 description: In one line.
                 type: string
+              voidConsents:
+                default: 0
+                description: How many became void so.
+                format: uint32
+                minimum: 0.0
+                type: integer
             type: object
         required:
         - spec

@@ -83,7 +83,7 @@ spec:
                 description: What it mirrors.
                 items:
                   maxLength: 249
-                  pattern: ^[a-zA-Z0-9._*-]+$
+                  pattern: ^[a-zA-Z0-9._-]+[*]?$
                   type: string
                 maxItems: 32
                 type: array
@@ -270,6 +270,10 @@ spec:
                 required:
                 - unit
                 type: object
+              logBehind:
+                default: false
+                description: Whether it holds log that its archive lacks; as a mirror it would drop that.
+                type: boolean
               mechanism:
                 description: Engine and mechanism, which the peer must have, too.
                 nullable: true

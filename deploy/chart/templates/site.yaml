@@ -49,8 +49,9 @@ spec:
     - {name: hubs-account, expression: {{ toJson $users | printf "request.userInfo.username in %s" | quote }}}
   matchConstraints:
     resourceRules:
-      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases]}
+      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases, linkhalves]}
   variables:
+    - {name: isHalf, expression: "request.resource.resource == 'linkhalves'"}
     - {name: is, expression: dyn(object)}
     # A new one is compared with the defaults.
     - name: was
@@ -58,9 +59,14 @@ spec:
         oldObject != null ? dyn(oldObject) :
           dyn({'metadata': dyn({}), 'spec': dyn({'deletionPolicy': dyn('Retain'), 'paused': dyn(false), 'placement': dyn({})})})
   validations:
+    - message: A hub sets only the spec of a LinkHalf.
+      expression: >-
+        !variables.isHalf ||
+        ['labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field]) &&
+        variables.is.metadata.?finalizers.orValue([]) == (oldObject == null ? ['backlot.dev/unlink'] : variables.was.metadata.?finalizers.orValue([]))
     - message: A hub sets only version, members, resources, storage and config of a Database.
       expression: >-
-        [variables.is, variables.was].all(state, state.spec.all(field,
+        variables.isHalf || [variables.is, variables.was].all(state, state.spec.all(field,
           field in ['class', 'config', 'members', 'resources', 'storage', 'version'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])

@@ -72,6 +72,7 @@ pub struct LinkHalfSpec {
 /// What the site sees.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct LinkHalfStatus {
     /// Who this end is.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,6 +86,8 @@ pub struct LinkHalfStatus {
     pub reversible: bool,
     /// Whether it has the link's data as of some moment, and so may be forced to write.
     pub whole: bool,
+    /// Whether it holds log that its archive lacks; as a mirror it would drop that.
+    pub log_behind: bool,
     /// The epoch that all which follows is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,

@@ -1,7 +1,7 @@
 //! `DatabaseLink`: the relationship of two Databases.
 
 use backlot_standard::link::Family;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ use crate::fleet::Address;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.source != self.target").message("spec.target: name another Database than spec.source"),
+    validation = Rule::new("self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name").message("spec.target: name another Database than spec.source"),
     validation = Rule::new("self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
         .message("spec.family, source, target and include are immutable. To switch over, set spec.writer")
 )]
@@ -53,7 +53,7 @@ pub struct DatabaseLinkSpec {
     pub source: Address,
     /// An empty one of the same type. Immutable.
     pub target: Address,
-    /// What is mirrored, where the type can choose: names, with * for any characters. All when empty. Immutable.
+    /// What is mirrored, where the type can choose: names, or beginnings with *. All when empty. Immutable.
     #[serde(default)]
     #[schemars(schema_with = "crate::schema::patterns")]
     pub include: Vec<String>,
@@ -107,6 +107,11 @@ pub struct DatabaseLinkStatus {
     pub decision: Option<Decision>,
     /// For spec.force or spec.reseed. It holds for this link and epoch only.
     pub consent: String,
+    /// Since when the spec has it, and it cannot act. After a minute it is void.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consent_waits_since: Option<Time>,
+    /// How many became void so.
+    pub void_consents: u32,
     /// Who source and target are; no other Databases of those names take their places.
     pub identities: Vec<Identity>,
     /// Generation of the spec whose switchover was given up.

@@ -104,7 +104,9 @@ pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let is_elsewhere =
         |it: &Service| annotation(it, GATEWAY).is_some_and(|it| it != gateway::mark(policy));
     services
-        .filter(|it| !policy.allows(kind_of(it)) || is_elsewhere(it))
+        .filter(|it| {
+            !policy.allows(kind_of(it)) || is_elsewhere(it) || is_ungranted_door(snapshot, it)
+        })
         .filter_map(|it| close(snapshot, it))
         .chain(gateway::strays(snapshot))
         .collect()
@@ -112,11 +114,7 @@ pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
 
 /// The write that closes a Service which Backlot has exposed. That of a member has no other use.
 fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
-    let is_door = live.name_any() == names::door(&snapshot.database.name_any());
-    if is_door
-        && live.metadata.deletion_timestamp.is_none()
-        && LinkRecord::within(snapshot).is_none_or(|it| it.door.is_none())
-    {
+    if is_ungranted_door(snapshot, live) {
         let target = Target::of(Kind::Service, live);
         return Some(Write::Delete {
             target,
@@ -124,6 +122,12 @@ fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
         });
     }
     gateway::after_removal(snapshot, live, withdraw(live))
+}
+
+fn is_ungranted_door(snapshot: &Snapshot, live: &Service) -> bool {
+    live.name_any() == names::door(&snapshot.database.name_any())
+        && live.metadata.deletion_timestamp.is_none()
+        && LinkRecord::within(snapshot).is_none_or(|it| it.door.is_none())
 }
 
 fn withdraw(live: &Service) -> Option<Write> {

@@ -48,7 +48,7 @@ impl LinkRecord {
     /// One that changes nothing yet; without keys, one that is over.
     pub(super) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
-            id: id_of(half),
+            id: gates::hash(&json!(half.link_uid)),
             epoch: half.decision.epoch,
             role: if keys.is_some() {
                 LinkRole::Writer
@@ -99,9 +99,4 @@ impl LinkRecord {
     pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         self.keys.as_ref()?.files()
     }
-}
-
-/// What members know a link by.
-pub(super) fn id_of(half: &LinkHalfSpec) -> String {
-    gates::hash(&json!(half.link_uid))
 }

@@ -16,6 +16,7 @@ use super::mover::{self, Run, Work};
 use super::restoring;
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, find, is_open, since, snapshots, taking};
 use crate::course::Course::{self, Complete, Refused, Waits};
+use crate::link::record::LinkRecord;
 use crate::origin::RESTORING;
 use crate::origin::VERIFICATION_FAILED;
 use crate::reason::{Refusal, refuse};
@@ -144,6 +145,11 @@ fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Re
     if *replaces != wanted.cluster_uid {
         return refused(
             "spec.restore.replaces is not the Database's status.clusterUid; another restore may have come first",
+        );
+    }
+    if LinkRecord::within(subject.snapshot).is_some_and(|it| !it.is_over()) {
+        return refused(
+            "the Database is linked; end the link first, or restore into a new Database",
         );
     }
     taking::method(subject)?;

@@ -95,7 +95,7 @@ fn why_not(snapshot: &Snapshot, running: &UsableImage, target: &UsableImage) -> 
     if from.engine != to.engine {
         return Some(format!("{} cannot become {}", from.engine, to.engine));
     }
-    if shape(from) != shape(to) {
+    if shape(snapshot, from) != shape(snapshot, to) {
         return Some("its volumes or components differ".to_owned());
     }
     let (from_line, to_line) = (line(&from.version), line(&to.version));
@@ -190,7 +190,18 @@ fn why_no_way(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> Option<Str
 }
 
 /// What two images must have in common, so that members of both form one cluster on the same volumes.
-fn shape(manifest: &Manifest) -> impl PartialEq + use<> {
+fn shape(snapshot: &Snapshot, manifest: &Manifest) -> impl PartialEq + use<> {
+    // One without data may come and go while it has no members.
+    let counts = |it: &&Component| {
+        let mut groups = snapshot
+            .database
+            .status
+            .iter()
+            .flat_map(|status| &status.groups);
+        !it.stateless
+            || it.members.min > 0
+            || groups.any(|group| group.component == it.name && !group.members.is_empty())
+    };
     let component = |component: &Component| {
         let Component {
             name,
@@ -208,6 +219,7 @@ fn shape(manifest: &Manifest) -> impl PartialEq + use<> {
         manifest
             .components
             .iter()
+            .filter(counts)
             .map(component)
             .collect::<Vec<_>>(),
         volumes

@@ -1,6 +1,7 @@
 //! The decisions about links: single stories here, and all sorts of `orders`, in a `world` without Kubernetes.
 
 mod orders;
+mod people;
 mod world;
 
 use backlot_api::link::{Family, LinkRole, Phase, Side};
@@ -22,6 +23,7 @@ fn settles(world: &mut World, reason: &str, writable: [bool; 2]) {
 }
 
 fn delete_half(world: &mut World, side: usize) {
+    world.wait(1);
     world.sites[side]
         .half
         .as_mut()

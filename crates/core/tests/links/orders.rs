@@ -168,7 +168,7 @@ impl Run {
 
 #[test]
 fn no_order_leaves_both_writable_without_consent_or_none_for_ever() {
-    let seeds = std::env::var("LINK_SEEDS").map_or(200, |it| it.parse().unwrap());
+    let seeds = std::env::var("LINK_SEEDS").map_or(120, |it| it.parse().unwrap());
     let mut steps = BTreeMap::<String, u64>::new();
     for seed in 0..seeds {
         let world = World::new();

@@ -18,6 +18,7 @@ const PER_ADDRESS: usize = 8;
 #[derive(Clone, Debug, Default)]
 pub struct Door {
     waiting: Rc<RefCell<VecDeque<Waiting>>>,
+    is_behind_nat: bool,
 }
 
 #[derive(Debug)]
@@ -35,6 +36,14 @@ pub struct Place {
 }
 
 impl Door {
+    /// One at which addresses say nothing: through a node port, friend and stranger have the same.
+    pub fn behind_nat() -> Self {
+        Self {
+            is_behind_nat: true,
+            ..Self::default()
+        }
+    }
+
     /// Runs the task of a new connection from `address`; `task` makes it and gets the place.
     pub fn enter<T: Future<Output = ()> + 'static>(
         &self,
@@ -53,7 +62,7 @@ impl Door {
             address,
             task: task.abort_handle(),
         });
-        let from_there = |other: &&Waiting| other.address == address;
+        let from_there = |other: &&Waiting| !self.is_behind_nat && other.address == address;
         let oldest = if waiting.iter().filter(from_there).count() > PER_ADDRESS {
             waiting.iter().position(|other| from_there(&other))
         } else {

@@ -69,7 +69,10 @@ async fn tend(
             *applied = Some(wanted.clone());
             pilot.poll_now.notify_one();
         } else {
-            note(pilot, question, false, Err(outcome.message()));
+            // An election has come between, which is nobody's fault.
+            if !outcome.is_cancelled() {
+                note(pilot, question, false, Err(outcome.message()));
+            }
             tokio::time::sleep(soon()).await;
         }
     }

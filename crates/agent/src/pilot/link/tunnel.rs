@@ -120,7 +120,7 @@ impl Tunnel {
     }
 
     async fn door(self: &Rc<Self>, listener: TcpListener) {
-        let door = Door::default();
+        let door = Door::behind_nat();
         loop {
             if let Some((stream, address)) = server::accept(&listener).await {
                 let tunnel = self.clone();

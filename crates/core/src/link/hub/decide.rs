@@ -7,7 +7,7 @@
 //!                └─reseed──── Forced ◄────┘
 //! ```
 
-use backlot_api::link::{Decision, Phase, Side};
+use backlot_api::link::{Decision, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -16,21 +16,35 @@ use super::scene::{Obstacle, Scene};
 /// Epochs that a forced decision skips. One site alone may know of it, and it must outrank what a hub that has forgotten it
 /// decides with the other.
 const FORCED_LEAP: u64 = 10;
+/// How long a consent waits until it can act.
+const CONSENT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Makes the next decision, if one is due, and pins who it is about.
 pub(super) fn decide(scene: &mut Scene<'_>) {
+    void_old_consent(scene);
     advance(scene);
     if !matches!(scene.decision.phase, Phase::Proposed | Phase::Ended)
         && scene.status.identities.is_empty()
     {
-        // A hub that has forgotten one goes by what the other end was told.
-        let identity = |side: Side| {
-            let told = scene.half(side.other()).ok()?.spec.peer_identity.as_ref();
-            told.or_else(|| scene.heard(side).ok()?.identity.as_ref())
-                .cloned()
-        };
+        let identity = |side| scene.heard(side).ok()?.identity.clone();
         let both: Option<Vec<_>> = Side::BOTH.into_iter().map(identity).collect();
         scene.status.identities = both.unwrap_or_default();
+    }
+}
+
+/// A consent is about the data as it was then. It must not lie in wait for a site that comes back, or for the next edit.
+fn void_old_consent(scene: &mut Scene<'_>) {
+    let spec = &scene.link.spec;
+    let is_given = scene.is_consent(spec.force.as_ref()) || scene.is_consent(spec.reseed.as_ref());
+    let since = scene
+        .status
+        .consent_waits_since
+        .take()
+        .unwrap_or(Time(scene.now));
+    if is_given && scene.now.duration_since(since.0) > CONSENT {
+        scene.status.void_consents += 1;
+    } else if is_given {
+        scene.status.consent_waits_since = Some(since);
     }
 }
 
@@ -58,7 +72,18 @@ fn advance(scene: &mut Scene<'_>) {
     let is_wanted = spec.writer == writer;
     match phase {
         Phase::Ended => {}
-        _ if scene.link.metadata.deletion_timestamp.is_some() => go(scene, writer, Phase::Ended),
+        _ if scene.link.metadata.deletion_timestamp.is_some() => {
+            let has_taken_over = phase == Phase::Switching && scene.may_be_released(writer.other());
+            go(
+                scene,
+                if has_taken_over {
+                    writer.other()
+                } else {
+                    writer
+                },
+                Phase::Ended,
+            );
+        }
         Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
             go(scene, writer, Phase::Seeding);
         }
@@ -75,6 +100,7 @@ fn advance(scene: &mut Scene<'_>) {
 }
 
 fn go(scene: &mut Scene<'_>, writer: Side, phase: Phase) {
+    scene.status.consent_waits_since = None;
     let epoch = scene.decision.epoch.saturating_add(1);
     scene.decision = Decision {
         epoch,
@@ -95,7 +121,9 @@ fn conclude(scene: &mut Scene<'_>) {
     let is_late = scene.now.duration_since(scene.decision.since.0) > timeout;
     if spec.writer != writer && reached.is_some() && reached == scene.token() {
         go(scene, writer.other(), Phase::Mirroring);
-    } else if (spec.writer == writer || is_late) && scene.half(writer).is_ok() {
+    } else if (spec.writer == writer || is_late && !scene.may_be_released(writer.other()))
+        && scene.half(writer).is_ok()
+    {
         scene.status.abandoned_generation = scene.link.metadata.generation;
         go(scene, writer, Phase::Mirroring);
     }
@@ -106,20 +134,21 @@ pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let (side, decision) = (scene.link.spec.writer, &scene.decision);
     let refuse = |why| Err(scene.obstacle(side, "ForceRefused", why));
     let told = &scene.half(side)?.spec.decision;
-    let is_whole = scene.heard(side)?.whole;
+    let status = scene.heard(side)?;
     let newest = if told.epoch >= decision.epoch {
         told
     } else {
         decision
     };
+    // An earlier word may be about data that is being replaced.
+    let is_seeded = (status.epoch, status.role) == (Some(newest.epoch), Some(LinkRole::Mirror));
+    let is_whole = status.whole && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
-        Phase::Ended => refuse("the link is deleted; delete its LinkHalf"),
-        phase
-            if newest.writer != side
-                && (!is_whole || matches!(phase, Phase::Proposed | Phase::Seeding)) =>
-        {
-            refuse("it has no whole copy yet")
+        _ if newest.writer != side && !status.reversible => {
+            refuse("its LinkGrant needs send and receive")
         }
+        Phase::Ended => refuse("the link is deleted; delete its LinkHalf"),
+        _ if newest.writer != side && !is_whole => refuse("it has no whole copy yet"),
         _ if decision.writer == side && told.writer == side && scene.ahead().is_none() => {
             refuse("it is the writer already. Set spec.writer, too")
         }
@@ -138,5 +167,12 @@ pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
         ));
     }
     scene.applied(writer)?;
-    scene.current(writer.other()).map(drop)
+    if scene.current(writer.other())?.confirmed {
+        return Ok(());
+    }
+    Err(scene.obstacle(
+        writer.other(),
+        "MembersNotReady",
+        "a reseed needs every member",
+    ))
 }

@@ -97,8 +97,11 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
     let gains_writes = decision.phase == Phase::Mirroring
         && decision.writer == side
         && !present.is_some_and(knows_writer);
-    if scene.ahead().is_some() || gains_writes && !scene.half(side.other()).is_ok_and(knows_writer)
-    {
+    let other = side.other();
+    let has_let_go = scene.half(other).is_ok_and(knows_writer)
+        && !scene.is_ahead(other)
+        && !scene.may_be_released(other);
+    if scene.is_ahead(side) || gains_writes && !has_let_go {
         return None;
     }
     // What a site says must not keep the other from being told a decision.

@@ -12,6 +12,9 @@ use crate::snapshot::Observed;
 /// A status that is older says nothing: sites renew theirs every minute.
 const FRESH: SignedDuration = SignedDuration::from_mins(3);
 
+/// More epochs than a hub can have forgotten.
+const FORGOTTEN: u64 = 1_000_000;
+
 /// Reason and message.
 pub(super) type Obstacle = (String, String);
 
@@ -26,10 +29,18 @@ pub(super) struct Scene<'a> {
 impl<'a> Scene<'a> {
     /// What a person must repeat to have data discarded.
     pub(super) fn consent(&self) -> String {
-        let epoch = self.decision.epoch;
+        // One that was spent does not count again at a hub that has forgotten so.
+        let told = self
+            .half(self.link.spec.writer)
+            .map_or(0, |it| it.spec.decision.epoch);
+        let epoch = self.decision.epoch.max(told);
         format!(
             "epoch-{epoch}-{}",
-            gates::hash(&json!([self.link.metadata.uid, epoch]))
+            gates::hash(&json!([
+                self.link.metadata.uid,
+                epoch,
+                self.status.void_consents
+            ]))
         )
     }
 
@@ -52,6 +63,9 @@ impl<'a> Scene<'a> {
     /// A half of this link.
     pub(super) fn half(&self, side: Side) -> Result<&'a LinkHalf, Obstacle> {
         match &self.halves[side.index()] {
+            Observed::Known(half) if half.spec.decision.epoch > self.decision.epoch + FORGOTTEN => {
+                Err(self.obstacle(side, "OtherEpoch", "no hub has made its epoch"))
+            }
             Observed::Known(half)
                 if self.link.metadata.uid.as_ref() == Some(&half.spec.link_uid) =>
             {
@@ -68,6 +82,9 @@ impl<'a> Scene<'a> {
 
     /// What the very Database that was linked says of itself, in whichever epoch.
     pub(super) fn heard(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+        if self.half(side)?.metadata.deletion_timestamp.is_some() {
+            return Err(self.obstacle(side, "Released", "its LinkHalf is being deleted"));
+        }
         let is_fresh = |it: &&LinkHalfStatus| {
             it.observed_at
                 .as_ref()
@@ -166,6 +183,10 @@ impl<'a> Scene<'a> {
         }
         let lag = self.flowing()?.lag.clone().unwrap_or_default();
         self.compatible()?;
+        if self.current(mirror.other())?.log_behind {
+            let why = "as a mirror it would drop log that is in no store. Mend that, or turn logArchive off";
+            return Err(self.obstacle(mirror.other(), "LogBehind", why));
+        }
         if let Some(side) = Side::BOTH
             .into_iter()
             .find(|it| self.current(*it).is_ok_and(|it| !it.reversible))
@@ -196,14 +217,29 @@ impl<'a> Scene<'a> {
         self.current(self.decision.writer).ok()?.token.as_ref()
     }
 
-    /// A side that knows of a decision which the hub does not: the hub's own state went back.
-    pub(super) fn ahead(&self) -> Option<Side> {
-        let is_ahead = |it: &LinkHalf| {
+    /// Whether a side knows of a decision which the hub does not: the hub's own state went back.
+    pub(super) fn is_ahead(&self, side: Side) -> bool {
+        self.half(side).is_ok_and(|it| {
             it.spec.decision.epoch >= self.decision.epoch && it.spec.decision != self.decision
-        };
-        Side::BOTH
-            .into_iter()
-            .find(|side| self.half(*side).is_ok_and(is_ahead))
+        })
+    }
+
+    pub(super) fn ahead(&self) -> Option<Side> {
+        Side::BOTH.into_iter().find(|it| self.is_ahead(*it))
+    }
+
+    /// Whether a person has deleted a side's half, for all that its site shows: then it takes writes.
+    pub(super) fn may_be_released(&self, side: Side) -> bool {
+        let says_so = |it: &LinkHalfStatus| it.conditions.iter().any(|it| it.reason == "Released");
+        match &self.halves[side.index()] {
+            Observed::Known(half) => {
+                self.half(side).is_err()
+                    || half.metadata.deletion_timestamp.is_some()
+                    || half.status.as_ref().is_none_or(says_so)
+            }
+            Observed::Absent => true,
+            Observed::Unknown(_) => false,
+        }
     }
 }
 

@@ -37,12 +37,23 @@ pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
             .unwrap_or_default(),
         decision: Some(scene.decision.clone()),
         consent: scene.consent(),
-        lag: mirror.ok().and_then(|it| it.lag.clone()).map(|it| Lag {
-            unit: line(&it.unit),
-            ..it
-        }),
+        lag: mirror
+            .ok()
+            .and_then(|it| it.lag.clone())
+            .map(|it| storable(&it)),
         conditions,
         ..scene.status.clone()
+    }
+}
+
+/// No number of a site may keep the status, and so a decision, from being written.
+fn storable(lag: &Lag) -> Lag {
+    let [seconds, amount] =
+        [lag.seconds, lag.amount].map(|it| it.filter(|it| i64::try_from(*it).is_ok()));
+    Lag {
+        seconds,
+        amount,
+        unit: line(&lag.unit),
     }
 }
 
@@ -67,7 +78,7 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
         return Err(or_force(scene.obstacle(
             side,
             "HubBehind",
-            "it knows a later decision than the hub, which waits until both sites say the same",
+            "it knows a later decision than the hub, which waits until both sites say the same; only deleting a LinkGrant stops the data meanwhile",
         )));
     }
     if scene.is_consent(spec.reseed.as_ref()) {

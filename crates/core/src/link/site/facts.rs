@@ -1,6 +1,7 @@
 //! What a site knows when it looks at a half.
 
 use backlot_api::link::{Family, LinkGrantSpec, LinkHalf, LinkHalfSpec};
+use backlot_standard::backup::LogState;
 use backlot_standard::changes::line;
 use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mirror};
 use backlot_standard::manifest::Elections;
@@ -49,6 +50,8 @@ pub struct End {
     pub unfit: Option<&'static str>,
     /// What its Secret holds.
     pub record: Option<LinkRecord>,
+    /// Whether members hold log that its archive should have by now.
+    pub is_log_behind: bool,
     /// Which doors may be opened.
     pub policy: ExposurePolicy,
     /// Where its door is.
@@ -121,6 +124,11 @@ impl End {
             links: manifest.links.clone().unwrap_or_default(),
             elects,
             unfit,
+            is_log_behind: snapshot
+                .agents
+                .values()
+                .filter_map(|it| it.known()?.log)
+                .any(|it| matches!(it.state, LogState::Behind(_))),
             policy: snapshot.operator.exposure.clone(),
             addresses: door
                 .and_then(|it| door::addresses(it, snapshot, wanted))
@@ -186,14 +194,18 @@ impl End {
         words.min().filter(|_| self.has_confirmed(link))
     }
 
-    /// Above that of every link that record or members know.
-    pub(super) fn next_serial(&self) -> u64 {
-        let reported = self
-            .members
+    /// Whether a member says that a link keeps it from writing.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.members
             .iter()
-            .filter_map(|it| Some(it.report.as_ref()?.serial));
-        let all = reported.chain(self.record.as_ref().map(|it| it.view.serial));
-        all.max().unwrap_or(0).saturating_add(1)
+            .filter_map(|it| it.report.as_ref())
+            .any(|it| !it.link.role.takes_writes())
+    }
+
+    /// For a link that begins or ends at this time. It goes by the clock, to be above what members hold also where the record was lost.
+    pub(super) fn serial(&self, at: Timestamp) -> u64 {
+        let recorded = self.record.as_ref().map_or(0, |it| it.view.serial + 1);
+        recorded.max(at.as_millisecond().unsigned_abs())
     }
 }
 

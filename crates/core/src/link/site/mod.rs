@@ -9,7 +9,7 @@ mod role;
 use backlot_api::link::{LinkHalfStatus, Phase};
 
 use super::keys::Keys;
-use super::record::{LinkRecord, id_of};
+use super::record::LinkRecord;
 use facts::Refusal;
 pub use facts::{End, Facts, Member};
 
@@ -31,19 +31,22 @@ pub fn step(facts: &Facts<'_>) -> Step {
     let half = facts.half;
     let stored = facts.end.and_then(|it| it.record.as_ref());
     let is_own = |it: &&LinkRecord| it.half.link_uid == half.spec.link_uid;
-    let is_deleted = half.metadata.deletion_timestamp.is_some();
-    let next = match (facts.end, stored.filter(|it| !it.is_over())) {
-        (Some(end), _) if is_deleted && holds(facts, end) => {
-            Ok(LinkRecord::new(&half.spec, end.next_serial(), None))
+    let live = stored.filter(|it| !it.is_over());
+    let deleted = half.metadata.deletion_timestamp.as_ref();
+    let next = match (facts.end, live, deleted) {
+        (Some(end), _, Some(at)) if live.is_none_or(|it| is_own(&it)) => {
+            Ok(role::release(facts, end, at.0))
         }
-        (Some(end), Some(record)) => Ok(role::advance(facts, end, record)),
+        (Some(end), Some(record), _) => Ok(role::advance(facts, end, record)),
         _ => begin(facts),
     };
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
         return Step::Store(Box::new(record.clone()));
     }
-    let is_over = is_deleted || half.spec.decision.phase == Phase::Ended;
-    if is_over && !facts.end.is_some_and(|end| holds(facts, end)) {
+    // People need a half to release members that are fenced.
+    let is_spent = half.spec.decision.phase == Phase::Ended
+        && (live.is_some() || !facts.end.is_some_and(End::is_fenced));
+    if (deleted.is_some() || is_spent) && !live.is_some_and(|it| is_own(&it)) {
         return Step::Remove;
     }
     let own = next.and_then(|it| {
@@ -64,29 +67,13 @@ pub fn step(facts: &Facts<'_>) -> Step {
     }
 }
 
-/// Whether the cluster is in this half's link: by its record, or by its members where that was lost.
-fn holds(facts: &Facts<'_>, end: &End) -> bool {
-    let (id, view) = (
-        id_of(&facts.half.spec),
-        end.record.as_ref().map(|it| &it.view),
-    );
-    let reports = end.members.iter().filter_map(|it| it.report.as_ref());
-    let known = reports
-        .map(|it| (it.serial, &it.link))
-        .chain(view.map(|it| (it.serial, &it.link)));
-    let newest = known.max_by_key(|(serial, _)| *serial);
-    newest.is_some_and(|(_, it)| it.id == id && it.role != backlot_api::link::LinkRole::Unlinked)
-}
-
 /// The record of a new link.
 fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     let (half, refuse) = (&facts.half.spec, |reason, why: &str| {
         Err((reason, why.to_owned()))
     });
     let record = facts.end.and_then(|it| it.record.as_ref());
-    if record.is_some_and(|it| it.half.link_uid == half.link_uid)
-        || facts.half.metadata.deletion_timestamp.is_some()
-    {
+    if record.is_some_and(|it| it.half.link_uid == half.link_uid) {
         return refuse(
             "Released",
             "its LinkHalf was deleted, so it has left the link and takes writes. Delete the link",
@@ -103,18 +90,17 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
         );
     }
     end.mirror(half)?;
-    let reports = || end.members.iter().filter_map(|it| it.report.as_ref());
-    if reports().any(|it| !it.link.role.takes_writes()) {
+    if end.is_fenced() {
         return refuse(
             "AlreadyLinked",
-            "members are still fenced by an earlier link",
+            "members are still fenced by an earlier link. To release them, delete this LinkHalf",
         );
     }
     match end.unfit {
         Some(why) => refuse("DatabaseNotReady", why),
         None => Ok(LinkRecord::new(
             half,
-            end.next_serial(),
+            end.serial(facts.now),
             Some(Keys::new(facts.random)),
         )),
     }

@@ -60,6 +60,7 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus
         reversible: facts
             .grant_for(&record.half)
             .is_some_and(|it| it.send && it.receive),
+        log_behind: end.is_log_behind,
         whole: record.is_whole,
         epoch: Some(link.epoch),
         role: Some(link.role),

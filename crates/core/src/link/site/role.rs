@@ -1,10 +1,11 @@
 //! What a cluster is to be, by the hub's decision and its owner's grant.
 //!
 //! Invariants: data that was never the link's is replaced only after every member was fenced and it was then found empty; a grant
-//! that is withdrawn stops the data, and lets nobody write who did not.
+//! that is withdrawn stops the data, and lets no copy take writes.
 
-use backlot_api::link::{LinkRole, Phase};
+use backlot_api::link::{Flow, LinkRole, Phase};
 use backlot_standard::link::{Seed, is_token};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts};
@@ -18,29 +19,21 @@ const JOINED: u64 = 2;
 pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
+    recall(end, &mut next);
     let (grant, decision) = (facts.grant_for(&next.half), next.half.decision.clone());
     let (sends, receives) = grant.map_or((false, false), |it| (it.send, it.receive));
     let (phase, is_writer) = (decision.phase, decision.writer == next.half.side);
-    let mut reports = end.members.iter().filter_map(|it| it.report.as_ref());
-    if !next.has_joined
-        && reports
-            .any(|it| it.link.id == next.view.link.id && it.serial == next.view.serial + JOINED)
-    {
-        // The record is of a backup, and its role of no worth.
-        join(&mut next);
-        next.view.link.role = LinkRole::Fenced;
+    let may_write = is_writer && phase != Phase::Switching && (sends || !next.is_copy);
+    if phase == Phase::Ended && (may_write || !next.has_joined) {
+        return LinkRecord::new(&next.half, next.view.serial + 1, None);
     }
-    if phase == Phase::Ended && (is_writer || !next.has_joined) {
-        return LinkRecord::new(&next.half, end.next_serial(), None);
-    }
-    if is_writer && phase != Phase::Proposed {
+    if is_writer && sends && phase != Phase::Proposed {
         join(&mut next);
     }
     let was = next.role();
     let role = match phase {
         Phase::Proposed => was,
-        _ if is_writer && phase != Phase::Switching => LinkRole::Writer,
-        _ if !receives && was.takes_writes() => LinkRole::Writer,
+        _ if may_write || !receives && was.takes_writes() => LinkRole::Writer,
         _ if !receives || is_writer => LinkRole::Fenced,
         Phase::Seeding => seed(end, &mut next),
         // Its data is its own, until a seed.
@@ -48,15 +41,6 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> Link
         Phase::Mirroring | Phase::Switching => LinkRole::Mirror,
         Phase::Forced | Phase::Ended => LinkRole::Fenced,
     };
-    let is_in_step = is_writer || matches!(phase, Phase::Mirroring | Phase::Switching);
-    next.is_whole = next.has_joined && role != LinkRole::Seeding && (next.is_whole || is_in_step);
-    next.is_copy = role.dials() || next.is_copy && role == LinkRole::Fenced;
-    if stored.role().dials()
-        && stored.half.decision.phase == Phase::Seeding
-        && phase != Phase::Seeding
-    {
-        next.seeded_at = Some(Time(facts.now));
-    }
     let is_open = sends && phase != Phase::Ended;
     let granted = grant.and_then(|it| it.door.clone()).filter(|_| is_open);
     next.door = granted.filter(|it| door::why_not(it, &end.policy).is_none());
@@ -69,12 +53,68 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> Link
     let link = &mut next.view.link;
     link.role = role;
     // Writes that the decision does not allow get no new epoch: members that know a later one than the record must refuse them.
-    if !role.takes_writes() || !next.has_joined || is_writer && phase != Phase::Switching {
+    if may_write || !role.takes_writes() || !next.has_joined {
         link.epoch = decision.epoch;
     }
     link.serves = is_open && is_writer && !matches!(phase, Phase::Proposed | Phase::Forced);
     link.token = next.half.token.clone().filter(|it| awaits && is_token(it));
+    note_data(end, &mut next, facts.now);
     next
+}
+
+/// The record after a person has deleted the half at this time.
+pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord {
+    let may_seed = |record: &LinkRecord| {
+        let seed = record.view.seed.as_ref().filter(|_| !record.is_whole);
+        let seeder = seed.and_then(|seed| end.members.iter().find(|it| it.name == seed.member));
+        seeder.is_some_and(|it| {
+            record.role() == LinkRole::Seeding || it.answer(&record.view.link).is_none()
+        })
+    };
+    match end.record.clone() {
+        Some(done) if done.is_over() && done.view.serial >= at.as_millisecond().unsigned_abs() => {
+            done
+        }
+        // A seed that ends later would replace what clients have written by then.
+        Some(mut record) if may_seed(&record) => {
+            record.view.link.role = LinkRole::Fenced;
+            record
+        }
+        _ => LinkRecord::new(&facts.half.spec, end.serial(at.max(facts.now)), None),
+    }
+}
+
+/// Takes the members' word that they have joined: the record is then of a backup, and its role of no worth.
+fn recall(end: &End, record: &mut LinkRecord) {
+    let (mut reports, view) = (
+        end.members.iter().filter_map(|it| it.report.as_ref()),
+        &record.view,
+    );
+    let may_have = !record.has_joined && record.half.decision.phase != Phase::Proposed;
+    if may_have && reports.any(|it| it.link.id == view.link.id && it.serial == view.serial + JOINED)
+    {
+        join(record);
+        record.view.link.role = LinkRole::Fenced;
+    }
+}
+
+/// Notes whose data the cluster has, and whether all of it.
+fn note_data(end: &End, record: &mut LinkRecord, now: Timestamp) {
+    let (role, half) = (record.role(), &record.half);
+    let mut answers = end
+        .members
+        .iter()
+        .filter_map(|it| it.answer(&record.view.link));
+    let is_in_step = half.decision.writer == half.side
+        || matches!(half.decision.phase, Phase::Mirroring | Phase::Switching)
+        || role == LinkRole::Mirror && answers.any(|it| it.flow == Some(Flow::Replicating));
+    let is_whole =
+        record.has_joined && role != LinkRole::Seeding && (record.is_whole || is_in_step);
+    if is_whole && !record.is_whole && record.view.seed.is_some() {
+        record.seeded_at = Some(Time(now));
+    }
+    record.is_whole = is_whole;
+    record.is_copy = role.dials() || record.is_copy && role == LinkRole::Fenced;
 }
 
 fn join(record: &mut LinkRecord) {
@@ -88,7 +128,7 @@ fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
     let (told, kept) = (&facts.half.spec, &mut record.half);
     let Some(keys) = &mut record.keys else { return };
     let is_current = told.decision == kept.decision || told.decision.epoch > kept.decision.epoch;
-    if told.link_uid == kept.link_uid && is_current {
+    if told.link_uid == kept.link_uid && is_current && kept.decision.phase != Phase::Ended {
         if let Some(peer) = told
             .peer_identity
             .as_ref()

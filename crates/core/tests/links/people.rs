@@ -1,0 +1,150 @@
+//! People who act while the hub is away, and parties that lie.
+
+use backlot_api::link::{Phase, Side};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::world::{Site, World};
+use crate::{EAST, WEST, delete_half, settles};
+
+fn without_hub(world: &mut World) {
+    (0..6).for_each(|_| world.round_without_hub());
+}
+
+fn switching() -> World {
+    let mut world = World::linked();
+    world.ask_for(Side::Target);
+    world.round();
+    without_hub(&mut world);
+    assert_eq!(world.writable(), [false; 2]);
+    world
+}
+
+#[test]
+fn a_hub_that_returns_amid_a_switchover_adds_no_writer_to_the_one_that_a_person_released() {
+    let mut world = switching();
+    delete_half(&mut world, 1);
+    world.wait(600);
+    without_hub(&mut world);
+    settles(&mut world, "Released", WEST);
+    world.link.metadata.deletion_timestamp = Some(Time(world.now));
+    settles(&mut world, "LinkEnded", WEST);
+
+    let mut world = switching();
+    world.round();
+    without_hub(&mut world);
+    world.decide(&world.sites.each_ref().map(Site::observed));
+    assert_eq!(world.phase(), Some(Phase::Mirroring));
+    delete_half(&mut world, 0);
+    without_hub(&mut world);
+    world.settle();
+    assert_eq!(world.writable(), EAST);
+}
+
+#[test]
+fn a_consent_does_not_lie_in_wait() {
+    let mut world = World::linked();
+    world.link.spec.force = world.consent();
+    settles(&mut world, "ForceRefused", EAST);
+    world.wait(61);
+    world.ask_for(Side::Target);
+    settles(&mut world, "Replicating", WEST);
+}
+
+#[test]
+fn a_restored_hub_does_not_spend_a_consent_again() {
+    let mut world = World::linked();
+    let backup = world.link.status.clone();
+    world.ask_for(Side::Target);
+    world.link.spec.force = world.consent();
+    world.settle();
+    world.link.spec.reseed = world.consent();
+    world.settle();
+    world.link.status = backup;
+    settles(&mut world, "Replicating", WEST);
+}
+
+#[test]
+fn deleting_the_half_releases_members_that_are_not_heard_whatever_became_of_the_record() {
+    let mut world = World::linked();
+    let backup = world.sites[1].clone();
+    for record in [None, backup.end.record] {
+        let site = &mut world.sites[1];
+        (site.half, site.end.record) = (backup.half.clone(), record);
+        site.end.members.iter_mut().for_each(|it| it.report = None);
+        delete_half(&mut world, 1);
+        without_hub(&mut world);
+        let site = &world.sites[1];
+        assert!(site.half.is_none() && site.is_writable());
+        assert_eq!(site.views[0], site.end.record.clone().map(|it| it.view));
+    }
+}
+
+#[test]
+fn nobody_is_released_while_a_seed_may_still_end() {
+    let mut world = World::new();
+    world.flows = false;
+    settles(&mut world, "Seeding", EAST);
+    delete_half(&mut world, 1);
+    (0..3).for_each(|_| world.operate(1, world.sites[1].half.clone()));
+    world.tell(1, 1);
+    assert_eq!(world.writable(), EAST);
+    settles(&mut world, "Released", [true; 2]);
+}
+
+#[test]
+fn a_switchover_waits_for_the_archive_and_a_mere_copy_is_not_forced() {
+    let mut world = World::linked();
+    world.sites[0].end.is_log_behind = true;
+    world.settle();
+    world.ask_for(Side::Target);
+    settles(&mut world, "LogBehind", EAST);
+    world.sites[1].grant.as_mut().unwrap().send = false;
+    world.settle();
+    world.link.spec.force = world.consent();
+    settles(&mut world, "ForceRefused", EAST);
+}
+
+#[test]
+fn an_absurd_epoch_keeps_nobody_from_taking_over() {
+    let mut world = World::linked();
+    world.sites[0].half.as_mut().unwrap().spec.decision.epoch = i64::MAX.unsigned_abs();
+    world.ask_for(Side::Target);
+    world.link.spec.force = world.consent();
+    settles(&mut world, "NeedsReseed", [true; 2]);
+    assert_eq!(world.link.status.unwrap().decision.unwrap().epoch, 13);
+}
+
+#[test]
+fn a_lying_hub_gets_no_more_than_was_granted() {
+    let say = |world: &mut World, writer, phase| {
+        let identity = world.sites[0]
+            .half
+            .clone()
+            .unwrap()
+            .status
+            .unwrap()
+            .identity;
+        let spec = &mut world.sites[1].half.as_mut().unwrap().spec;
+        (
+            spec.decision.writer,
+            spec.decision.phase,
+            spec.peer_identity,
+        ) = (writer, phase, identity);
+        spec.decision.epoch += 1;
+        without_hub(world);
+    };
+    let mut world = World::new();
+    world.sites[1].grant.as_mut().unwrap().send = false;
+    world.write(1);
+    world.settle();
+    say(&mut world, Side::Target, Phase::Mirroring);
+    say(&mut world, Side::Source, Phase::Seeding);
+    assert_eq!(world.writable(), [true; 2]);
+
+    let mut world = World::linked();
+    world.sites[1].grant = None;
+    for phase in [Phase::Forced, Phase::Ended] {
+        say(&mut world, Side::Target, phase);
+        assert_eq!(world.writable(), EAST);
+    }
+}
