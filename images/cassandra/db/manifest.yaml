@@ -65,6 +65,10 @@ maintenance:
   - {name: cleanup, description: "Drops data that other members have taken over; rewrites files"}
   - {name: upgradesstables, description: "Rewrites files that are of an older format"}
 verbs: {found: {engine: running, long: true}, restore: {engine: running}}
+links:
+  instead:
+    Mirror: Cassandra has none. Restore its backups at the other site
+    Stretch: A second data centre is not built yet. Restore its backups at the other site
 config:
   heap: {type: bytes, minimum: 134217728, default: "half of the memory less 432Mi, at most 16Gi",
     description: "Java's heap, at most the memory less 432Mi."}

@@ -43,6 +43,9 @@ backup: {methods: [{name: snapshot, from: follower, consistency: exact, contains
 verbs:
   # Consul ends when it has left, and the verb goes on.
   leave: {engine: any}
+links:
+  instead:
+    Mirror: Consul copies no keys between data centres. Restore its backups at the other site
 config:
   default_query_time: {type: duration, default: 5min, example: 1min, minimum: 1000,
     maximum: 3600000, description: How long a blocking query waits that names no time}

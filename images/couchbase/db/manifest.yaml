@@ -40,6 +40,9 @@ verbs:
   found: {engine: running, timeoutSeconds: 86400, long: true} # It may load a backup.
   join: {timeoutSeconds: 90}
   forget: {timeoutSeconds: 90}
+links:
+  instead:
+    Mirror: XDCR is not built yet. Restore its backups at the other site
 config:
   # Memory of each member in MiB. Data and indexes together get at most 70 %.
   memoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,

@@ -67,6 +67,9 @@ security: {uid: 10001, scratch: [/tmp]}  # the server loads its own guard over a
 poll: {seconds: 15}
 backup: {methods: [{name: documents, consistency: perShard, containsSecrets: false}]}
 verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
+links:
+  instead:
+    Mirror: Its replication needs a paid licence. Restore its backups at the other site
 config:
   heap: {type: bytes, minimum: 134217728, maximum: 33285996544, default: half of the memory or less,
     example: 192Mi, description: "Java's heap, at most four fifths of the memory less 208Mi."}

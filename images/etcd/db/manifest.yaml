@@ -60,6 +60,9 @@ security: {uid: 10001}
 backup: {methods: [{name: snapshot, consistency: exact, containsSecrets: true}]}
 verbs: {found: {timeoutSeconds: 900}} # It may have to load a backup.
 # Options of etcd. Limits in bytes and milliseconds.
+links:
+  instead:
+    Mirror: Run etcdctl make-mirror as a client of both, or restore backups
 config:
   auto-compaction-retention:
     type: duration

@@ -1,4 +1,4 @@
-standard: "0.9"
+standard: "0.10"
 engine: kafka
 version: 4.1.2
 # Without members of `controller`, those of `data` are both. The leader is the active controller.
@@ -7,6 +7,8 @@ components:
      members: {min: 0, default: 0, max: 5, odd: true}}
   - {name: data, minimumMemoryBytes: 335544320, ids: {min: 1, max: 999}, joins: controller,
      members: {min: 1, default: 3, max: 9}}
+  - {name: mirror, minimumMemoryBytes: 335544320, ids: {min: 2001, max: 2999}, joins: data,
+     stateless: true, members: {min: 0, default: 0, max: 1}}
 elections: engine
 # Voters are the copies of a partition: three, or as many as there are members.
 durability: [{level: Quorum, confirms: received}]
@@ -76,6 +78,11 @@ objects:
                        description: What becomes of old records}
       max.message.bytes: {type: bytes, minimum: 1024, maximum: 104857600,
                           description: Largest batch of records}
+links:
+  mirror: {mechanism: MirrorMaker 2, port: 9097, lagUnit: records, worker: mirror, selects: topics}
+  instead:
+    Stretch: Spread one Database over the zones of a region, and mirror it to another region.
+    Peer: Give each site a Database that it writes to, and a mirror of the other site's.
 # A member waits for a majority and reads all logs after a crash before it is up.
 startup: {maxSeconds: 3600}
 # Without a majority the server waits for it in vain, and is killed.
@@ -87,10 +94,12 @@ upgrade:
   ranges:
     - {from: "4.0", pointOfNoReturn: upgradeStep,
        why: "metadata.version is raised, and Kafka 4.0 cannot read the cluster's metadata any more"}
-  order: [controller, data]
+  order: [controller, data, mirror]
   forbids: [membership] # a new volume is formatted for the new version
 resize: [cpu]
-verbs: {found: {engine: running, timeoutSeconds: 60, long: true}}
+verbs:
+  found: {engine: running, timeoutSeconds: 60, long: true}
+  link-seed: {engine: running}
 config:
   heap: {type: bytes, minimum: 100663296, default: half of the memory less 48Mi,
     description: "Java's heap, at most the memory less 192Mi. The rest caches files."}

@@ -50,6 +50,9 @@ backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]
   volumeSnapshots: true
 verbs: {found: {engine: running}}
+links:
+  instead:
+    Mirror: MongoDB has none of its own. Restore its backups at the other site
 config:
   cacheSizeGB: {type: number, minimum: 0.25, maximum: 10000, default: 40 % of the memory,
     example: "0.26",

@@ -57,6 +57,9 @@ security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there
 poll: {seconds: 15}
 backup: {methods: [{name: documents, consistency: perShard, containsSecrets: false}]}
 verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
+links:
+  instead:
+    Mirror: It lacks the replication plugin. Restore its backups at the other site
 config:
   heap: {type: bytes, minimum: 201326592, maximum: 33285996544, default: half of the memory or less,
     example: 224Mi, description: "Java's heap, at most four fifths of the memory less 272Mi."}

@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.9"
+standard: "0.10"
 engine: postgresql
 version: "15"
 components:
@@ -77,6 +77,11 @@ backup:
   volumeSnapshots: true
   spool: /data/spool
   masks: SQL
+links:
+  mirror: {mechanism: physical streaming, port: 5432, lagUnit: bytes, sameLine: true}
+  instead:
+    Stretch: "Members elect within one Kubernetes cluster: spread them over zones, and add a Mirror"
+    Peer: "PostgreSQL has one writer: use a Mirror, and switch over"
 resize: [cpu]
 maintenance:
   - {name: vacuum, runsOn: leader,

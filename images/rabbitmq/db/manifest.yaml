@@ -73,6 +73,9 @@ security: {uid: 10001}
 # A shard is a queue or a stream.
 backup: {methods: [{name: messages, consistency: perShard, containsSecrets: false}]}
 verbs: {found: {engine: running, long: true}, pre-stop: {timeoutSeconds: 60}}
+links:
+  instead:
+    Mirror: Federation is not built yet. Let applications publish to both
 config:
   vm_memory_high_watermark.absolute: {type: bytes, apply: live, minimum: 201326592,
     default: three fifths of the memory,

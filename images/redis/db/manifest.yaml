@@ -1,5 +1,5 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.9"
+standard: "0.10"
 engine: redis
 version: 7.0.15
 components:
@@ -44,6 +44,11 @@ stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}
 backup: {methods: [{name: rdb, consistency: exact}]}
+links:
+  mirror: {mechanism: REPLICAOF, port: 6381, lagUnit: bytes, sameLine: true}
+  instead:
+    Stretch: Members elect within one site. Use a Mirror
+    Peer: Redis takes writes in one place only. Use a Mirror, and switch over
 resize: [cpu, memory]
 # A fence waits for an engine that loads.
 verbs: {can-disrupt: {runsOn: leader}, fence: {timeoutSeconds: 5}, found: {engine: running}}

@@ -54,6 +54,10 @@ backup: {methods: [{name: files, consistency: exact, containsSecrets: true}]}
 # For a build of 3.9, which speaks the protocol of 3.8 and writes the same files.
 upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]
+links:
+  instead:
+    Mirror: No ensemble can follow another. Restore its backups at the other site
+    Stretch: Remote observers are not built yet. Restore its backups at the other site
 config:
   heap: {type: bytes, minimum: 50331648, default: three quarters of the memory less 64Mi,
     description: "Java's heap, which holds all data. At most the memory less 96Mi, with TLS 112Mi."}

@@ -5,7 +5,7 @@ Brokers keep nothing for it: no group, no session. Whatever fails is asked again
 from collections import defaultdict
 from time import monotonic, sleep
 
-from kafka import EARLIEST, LATEST, Client, Refused
+from kafka import EARLIEST, LATEST, OF_LINKS, Client, Refused
 from stream import HEAD, MARKER, TRANSACTIONAL, Unfit, Writer, head
 
 PATIENCE_SECONDS = 120  # for a failover
@@ -78,7 +78,7 @@ class Source:
             raise Refused("the brokers do not agree on the topics")
         client, topics = self.broker(min(self.brokers)), []
         for name, topic in sorted(self.topics.items()):
-            if not topic["internal"]:
+            if not topic["internal"] and not name.startswith(OF_LINKS):
                 asked = [{"kind": 2, "name": name, "keys": None}]
                 told = client.call("DescribeConfigs", resources=asked, synonyms=False, docs=False)
                 configs = told["results"][0]["configs"]

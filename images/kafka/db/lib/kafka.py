@@ -10,6 +10,8 @@ from struct import calcsize, pack, unpack
 
 DATA = "/data/kafka"
 KEY = "/run/db/peer.pem"  # key and certificate of the members
+WORKER = "/run/db/mirror.socket"
+OF_LINKS = "__backlot_link_"  # so begin the topics that a link keeps for itself
 PORTS = {"data": 9094, "controller": 9093}
 LATEST, EARLIEST = -1, -2  # as the time of an offset
 INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transaction_state".split()
@@ -18,6 +20,8 @@ INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transact
 # and so is a `code`, which has no message. ? truth, b h i q integers, H port, s text, y bytes,
 # u uuid, I S lists; name[…] is a list of structures.
 APIS = """
+Produce 0 9; transaction:s acks:h timeout:i topics[name:s partitions[index:i records:s]];
+  topics[name:s partitions[index:i code:h]];
 Fetch 1 13; replica:i wait:i least:i most:i committed:? session:i epoch:i topics[id:u
   partitions[index:i epoch:i offset:q last:i start:q most:i]] forgotten[id:u partitions:I] rack:s;
   throttle:i code:h session:i topics[id:u partitions[index:i fault:h high:q stable:q start:q
@@ -242,10 +246,17 @@ class Client:
         return {topic["name"]: topic for topic in topics}
 
     def offsets(self, keys, time, committed=False):
-        """By topic and index, of partitions that this broker leads."""
+        """By topic and index, of partitions that this broker leads. With `committed` None, also
+        records count that have no copies yet."""
+        who = {"replica": -2 if committed is None else -1, "committed": bool(committed)}
         asked = by_topic((name, dict(index=index, epoch=-1, time=time)) for name, index in keys)
-        told = self.call("ListOffsets", replica=-1, committed=committed, topics=asked)["topics"]
+        told = self.call("ListOffsets", topics=asked, **who)["topics"]
         return {(it["name"], p["index"]): p["offset"] for it in told for p in it["partitions"]}
+
+    def is_fenced(self):
+        """Whether everybody is denied (2) to write (4) to any topic (2), as by a link."""
+        acl = dict(kind=2, name="*", pattern=3, principal="User:*", host="*")
+        return bool(self.call("DescribeAcls", operation=4, permission=2, **acl)["resources"])
 
     def positions(self, group):
         """Topic, index, offset and the consumer's note, of a group that this broker has."""

@@ -4,9 +4,9 @@ import os
 import sys
 from time import sleep
 
-from kafka import DATA, KEY, Client, Refused, uuid, volume
+from kafka import DATA, KEY, WORKER, Client, Refused, uuid, volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
-from sdk import refuse, report, run, secret, settings, wait_for_room
+from sdk import refuse, report, request, run, secret, settings, wait_for_room
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
 RESTORED = env.get("DB_VOLUME_RESTORED") == "true"
@@ -16,8 +16,10 @@ brokers = {one["number"]: one["state"] for one in present if one["component"] ==
 controllers = [one["number"] for one in present if one["component"] == "controller"]
 voters = controllers or brokers  # controllers of their own vote, where there are some
 SERVES, VOTES = SELF in brokers, SELF in voters
+COPIES = env["DB_SELF_COMPONENT"] == "mirror"  # to Kafka it is a client
 # Controllers do not know the partitions: they are asked where there are no brokers yet.
-witnesses = [one for one in joined if one["number"] in brokers] or joined
+witnesses = [one for one in joined if one["number"] in brokers]
+witnesses = witnesses or [one for one in joined if one["number"] in controllers]
 
 
 def connect(among=witnesses, seconds=4):
@@ -42,15 +44,21 @@ def observe(client):
 
 
 def role():
+    if COPIES:
+        done(output={"role": "observer", "writable": False})
     try:
-        quorum, serving = observe(Client(component=env["DB_SELF_COMPONENT"]))
+        client = Client(component=env["DB_SELF_COMPONENT"])
+        quorum, serving = observe(client)
+        writable = SELF in serving and not (env.get("DB_LINK_ROLE") and client.is_fenced())
     except (OSError, Refused):
         done(output={"role": "unknown", "writable": False})
     name = "leader" if quorum["leader"] == SELF else "follower"
-    done(output={"role": name, "writable": SELF in serving, "term": quorum["epoch"]})
+    done(output={"role": name, "writable": writable, "term": quorum["epoch"]})
 
 
 def health():
+    if COPIES:
+        report("ok") if os.path.exists(WORKER) else report("unknown", "Loading", "", "starting")
     try:
         client = Client(component=env["DB_SELF_COMPONENT"])
     except ConnectionRefusedError:
@@ -79,6 +87,8 @@ def health():
 
 
 def prepare():
+    if COPIES:  # it has nothing to lose, and only waits to be admitted
+        holds("existing" if env["DB_SELF_STATE"] in ("joined", "leaving") else "fresh")
     member_key(KEY)
     is_used = env["DB_VOLUME_STARTED"] == "true"
     if RESTORED and env["DB_VOLUME_FOUNDED"] != "true":
@@ -120,8 +130,12 @@ def render():
         heap = min(heap, limit - (192 << 20))
     java = [f"-Xmx{heap >> 10}k", f"-Dlog4j2.level={given.pop('logLevel')}"]
     java += [f"-Dbacklot.app={env['DB_SECRETS']}/app"]
+    java += [f"-Dbacklot.link={env['DB_SECRETS']}/link/password"]
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
     java += small if heap < 512 << 20 else ["-XX:+UseG1GC"]
+    if COPIES:
+        argv = ["/usr/bin/python3", "-BES", "/db/lib/mirror.py", str(heap), *java]
+        done(output={"argv": argv, "env": {it: env[it] for it in ("DB_SECRETS", "DB_CLUSTER_UID")}})
 
     doors = for_clients() if SERVES else {}
     ports = {name: port for name, (port, _) in doors.items()}
@@ -129,10 +143,15 @@ def render():
     addresses = {name: f"{env['DB_SELF_NAME']}:{port}" for name, port in ports.items()}
     addresses["OUTSIDE"] = SERVES and env["DB_SELF_ADVERTISED"]  # without one it names no broker
     protocols = [f"{name}:{protocol}" for name, (_, protocol) in doors.items()]
+    listeners = [f"{name}://:{port}" for name, port in ports.items()]
+    if SERVES:  # always, so that a link begins without a restart
+        listeners.append("LINK://127.0.0.1:9097")
+        protocols.append("LINK:SASL_PLAINTEXT")
+        addresses["LINK"] = f"127.1.{SELF >> 8}.{SELF & 255}:7446"
     values = {
         "number": SELF,
         "roles": ",".join(["broker"] * SERVES + ["controller"] * VOTES),
-        "listeners": ",".join(f"{name}://:{port}" for name, port in ports.items()),
+        "listeners": ",".join(listeners),
         "advertised": ",".join(f"{name}://{it}" for name, it in addresses.items() if it),
         "protocols": ",".join([*protocols, "PEER:SSL", "CONTROLLER:SSL"]),
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
@@ -179,6 +198,8 @@ def found():
 
 
 def join():
+    if COPIES:
+        done()
     client, quorum = connect()
     if VOTES and volume() not in [vote["dir"] for vote in quorum["voters"]]:
         address = [{"name": "CONTROLLER", "host": env["DB_SELF_NAME"], "port": 9093}]
@@ -241,6 +262,8 @@ def end_votes(client, quorum, number, volume):
 
 
 def leave():
+    if COPIES:
+        done()
     client, quorum = connect()
     if SERVES:
         reassign(client)
@@ -263,6 +286,8 @@ def forget():
 
 
 def rebalance():
+    if COPIES:
+        done()
     client, _ = connect()
     reassign(client)
     # Members that left are registered until their server has ended.
@@ -273,7 +298,8 @@ def rebalance():
 
 
 def membership():
-    """Voters, and brokers without a vote as long as they stay or hold partitions."""
+    """Voters, and brokers without a vote as long as they stay or hold partitions. Kafka does not
+    know the member of `mirror`: it belongs as long as it is wanted."""
     client, quorum = connect()
     listed = [(vote["id"], vote["dir"], True, vote["up"]) for vote in quorum["voters"]]
     if controllers:
@@ -282,6 +308,8 @@ def membership():
         volumes, serving = {one["id"]: one["dir"] for one in quorum["observers"]}, client.brokers()
         for node in held & client.brokers(True).keys():
             listed.append((node, volumes.get(node, f"node {node}"), False, node in serving))
+    workers = [one["number"] for one in members("mirror") if one["state"] in ("joining", "joined")]
+    listed += [(node, f"node {node}", False, None) for node in workers]
     names, keys = {one["number"]: one["id"] for one in present}, ("engineId", "vote", "up")
     listed = [{"id": names.get(node), **dict(zip(keys, rest))} for node, *rest in listed]
     done(output={"members": listed})
@@ -377,32 +405,51 @@ def object():
     done(*keep(Client(seconds=5)))
 
 
-def upgrade_step():
-    """Raises (1) the features to those of a cluster that this version founds."""
-    from re import search
+def ask_worker():
+    import json
+    import socket
 
-    client, quorum = connect()
-    known, used = client.features()
-    raised = ("metadata.version", "eligible.leader.replicas.version")
-    wanted = {it["name"]: it["most"] for it in known if it["name"] in raised}
-    updates = [dict(name=k, level=to, kind=1) for k, to in wanted.items() if used.get(k, 0) < to]
-    if not updates:
-        done()
-    try:
-        client.call("UpdateFeatures", timeout=20000, updates=updates, check=False)
-    except Refused as error:
-        # Kafka never forgets a controller that left, and waits for its upgrade for ever.
-        old = search(r"Controller (\d+) ", str(error))
-        names = {one["number"]: one["name"] for one in present}
-        if not old or int(old[1]) in names:
-            raise
-        ghost = {"id": int(old[1]), "incarnation": volume(), "migrates": False, "listeners": []}
-        leader = Client(names[quorum["leader"]], "controller", 20)
-        leader.call("ControllerRegistration", features=known, **ghost)
-        pending(f"node {old[1]}, which left, no longer holds the upgrade back")
-    while not wanted.items() <= client.features()[1].items():
-        sleep(0.1)
+    question = env["DB_VERB"], request()["link"], [one["name"] for one in members("data")]
+    with socket.socket(socket.AF_UNIX) as worker:
+        worker.settimeout(8)
+        worker.connect(WORKER)
+        worker.sendall(json.dumps(question).encode() + b"\n")
+        return json.load(worker.makefile())
+
+
+def link_apply():
+    if not SERVES:
+        done(COPIES and ask_worker())
+    from link import patiently, take_role
+
+    done(patiently(take_role, request()["link"]))
+
+
+def link_seed():
+    from link import seed
+
+    if not SERVES or env.get("DB_LINK_ROLE") != "Seeding":
+        fail(20, "NotSeeding", "only a broker seeds, and only in the role Seeding")
+    seed(request()["link"])
     done(True)
+
+
+def link_status():
+    if SERVES:
+        from link import status
+
+        done(output=status(request()["link"]))
+    told = ask_worker() if COPIES else {}
+    if told.get("flow") == "Connecting" and told.get("lag") and "reached" not in told:
+        sleep(1)  # the first records after a quiet time are on their way
+        told = ask_worker()
+    done(output=told)
+
+
+def upgrade_step():
+    from upgrade import raise_features
+
+    raise_features(*connect(), present)
 
 
 def backup():

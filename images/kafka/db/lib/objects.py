@@ -2,8 +2,8 @@
 
 from time import monotonic, sleep
 
-from kafka import INTERNAL, Refused
-from sdk import env, fail
+from kafka import INTERNAL, OF_LINKS, Refused
+from sdk import env, fail, later
 
 TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
 
@@ -44,7 +44,8 @@ def keep(client):
     """Whether something was changed, and how the topic is."""
     act, name, known = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], env.get("DB_PARAM_ID")
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
-    if name.replace(".", "_") in INTERNAL:  # to Kafka, names that differ only so collide
+    alike = name.replace(".", "_")  # to Kafka, names that differ only so collide
+    if alike in INTERNAL or alike.startswith(OF_LINKS):
         fail(20, "Reserved", f"{name} is one of Kafka's own topics. Choose another name")
 
     def is_done(found):
@@ -56,6 +57,8 @@ def keep(client):
 
     if is_done(found := read(client, name, wanted)):
         return False, found
+    if client.is_fenced():
+        later("a link lets nobody change topics here: declare them at the writer")
     if act != "drop":
         apply(client, name, wanted, found)
     else:

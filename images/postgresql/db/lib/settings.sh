@@ -35,13 +35,28 @@ majority() {
     $1 != self && $3 == "joined" { n++; names = names "\", \"" $1 }
     END { if (n) printf "ANY %d (\"-%s\")", (n + 1) / 2, names }'
 }
+# is_copy: whether members need the link's role among themselves. A former writer's do not, and
+# its former peer knows the password. `render` cannot ask: `link-apply` comes after the start.
+is_copy() {
+  [ "${DB_LINK_ROLE-}" != Mirror ] || return 0
+  ! writes && ! serves && [ "$DB_VERB" != render ] || return 1
+  marks=$(sql -c "select count(*) from pg_roles, unnest(rolconfig) it where rolname = 'replication'
+    and it like 'backlot.cluster=%' and it <> 'backlot.cluster=$DB_CLUSTER_UID'") || exit 31
+  [ "$marks" != 0 ]
+}
+# hba: who may come in. The peer comes from 127.3.0.1, and only to copy.
+hba() {
+  ! serves || echo "host replication $LINK_USER 127.3.0.1/32 scram-sha-256"
+  [ -z "${DB_LINK_ROLE-}" ] || echo 'host all,replication all 127.3.0.1/32 reject'
+  [ "$DB_TLS" != Required ] || echo 'hostnossl all,replication all all reject'
+  ! is_copy || echo "host replication,postgres $LINK_USER all scram-sha-256"
+  [ -z "${DB_LINK_ROLE-}" ] || echo "host all $LINK_USER all reject"
+  cat /db/pg_hba.conf
+}
 # configuration: writes postgresql.conf and pg_hba.conf to $DB_SCRATCH, if PostgreSQL takes them.
 configuration() {
   [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory "PostgreSQL needs 128Mi of memory"
-  {
-    [ "$DB_TLS" != Required ] || echo 'hostnossl all,replication all all reject'
-    cat /db/pg_hba.conf
-  } > "$DB_SCRATCH/pg_hba.conf"
+  hba > "$DB_SCRATCH/pg_hba.conf"
   cat > "$DB_SCRATCH/postgresql.conf" << CONF
 shared_buffers = $((memory / 4))B
 effective_cache_size = $((memory * 5 / 8))B

@@ -4,6 +4,11 @@
 DATA=/data/db
 KEPT=/data/meta/position # epoch, position and size of the files, as `measure` found them last
 NOBODY='127.0.0.1 1'     # a leader that never answers: its follower takes no writes
+# Of a link. Who leads without writes follows the relay: to stand still, or to get the peer's data.
+STILL='127.0.0.1 6382' MIRROR='127.0.0.1 6383'
+TUNNEL='-h 127.2.0.1 -p 7446' LINK_USER=backlot:link
+NAMED=000000000000      # in the name of a history, before the position at which it begins
+ASIDE=/data/db.replaced # what the last seed has replaced
 # How other members are reached. The own engine has a socket, whatever becomes of its ports.
 case ${DB_TLS-} in
   Preferred | Required) PORT=6380 CHANNEL="--tls --cacert $DB_SECRETS/tls/ca.crt" ;;
@@ -11,13 +16,18 @@ case ${DB_TLS-} in
 esac
 
 # redis HOST SECONDS COMMANDS: sends them as the administrator, one a line, and prints the replies.
-# Fails if one is an error; prints nothing if they take too long.
+# Fails if one is an error; prints nothing if they take too long. HOST `peer` is that of the link.
 redis() {
-  read -r password < "$DB_SECRETS/admin/current" || [ "$password" ]
-  [ "$1" = localhost ] && to='-s /run/db/redis.sock' || to="-h $1 -p $PORT $CHANNEL"
+  user=admin file=admin/current
+  case $1 in
+    localhost) to='-s /run/db/redis.sock' ;;
+    peer) to=$TUNNEL user=$LINK_USER file=link/password ;;
+    *) to="-h $1 -p $PORT $CHANNEL" ;;
+  esac
+  read -r password < "$DB_SECRETS/$file" || [ "$password" ]
   # With the password as an option, redis-cli would ask for the help of all commands first.
   # shellcheck disable=SC2086
-  replies=$(printf 'AUTH admin %s\n%s\n' "$password" "$3" |
+  replies=$(printf 'AUTH %s %s\n%s\n' "$user" "$password" "$3" |
     timeout "$2" redis-cli $to --no-raw 2>&1) || [ $? -ne 124 ] || return
   printf '%s\n' "${replies#OK?}"
   case $replies in *'(error)'* | 'Could not connect'*) return 1 ;; esac
@@ -26,12 +36,14 @@ redis() {
 # look [HOST]: reads an engine's state into variables named like the fields of INFO, and the mark of
 # its data, a function library that every copy has and FLUSHALL leaves: `held` is yes, no, or empty
 # if the engine does not say; `marked` is the epoch of the leader that wrote the newest data, and
-# `before` how many bytes the group had written before it.
+# `before` how many bytes the group had written before it. With a link the mark may be the peer's:
+# then `foreign` is its name and epoch, which says nothing about elections here.
 look() {
   role='' master_host='' master_link_status='' master_sync_in_progress=0 held='' marked=0 before=0
-  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _)
+  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) foreign=''
+  [ -n "${DB_LINK_ROLE-}" ] && marks='backlot_*' || marks=$mark
   text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory
-FUNCTION LIST LIBRARYNAME $mark WITHCODE") && held=no
+FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
   # `read` would ask for every byte by itself.
   IFS=$(printf '\n\r') && set -f
   for line in $text; do
@@ -40,6 +52,8 @@ FUNCTION LIST LIBRARYNAME $mark WITHCODE") && held=no
       *"return '"*)
         said=${line#*"return '"} && said=${said%%"'"*}
         held=yes marked=${said% *} before=${said#* }
+        said=${line#*"('"} && said=${said%%"'"*}
+        [ "$said" = "$mark" ] || foreign=$said:$marked marked=0
         ;;
       *'function() return 1 end'*) held=yes ;; # of an image whose members did not elect
       '' | *[!a-z0-9_]*) ;;
@@ -52,6 +66,16 @@ FUNCTION LIST LIBRARYNAME $mark WITHCODE") && held=no
 
 # must_look: as `look`, for verbs that cannot go on without an answer.
 must_look() { look || later "The engine of $DB_SELF_ID does not answer." 1; }
+
+# is_relayed: whether it leads without taking writes.
+is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *) false ;; esac; }
+
+# leave_relay: makes the data of such a leader final, and ends a copy that is on its way.
+leave_relay() {
+  is_relayed || return 0
+  said=$(redis localhost 5 "REPLICAOF $NOBODY") || later "The engine stays a mirror: $said" 1
+  must_look
+}
 
 # are_old: whether the files are still those of before a copy; they are written in the background.
 are_old() {
@@ -69,11 +93,16 @@ measure() {
   [ "$held" = yes ] || return 0
   position=$((before + master_repl_offset))
   [ ! -s $KEPT ] || read -r kept_epoch kept size < $KEPT
-  if [ "$role" = slave ] && [ "$master_repl_offset" = 0 ] && [ "$kept_epoch" = "$marked" ]; then
+  if [ -n "${DB_LINK_ROLE-}" ] && [ "$master_repl_offset $repl_backlog_active" = '0 1' ]; then
+    for named in "$master_replid2" "$master_replid"; do
+      named=${named#????????????}
+      case $named in "$NAMED"*[!0]*) position=$((0x$named)) ;; esac
+    done
+  elif [ "$role $master_repl_offset $kept_epoch" = "slave 0 ${foreign:-$marked}" ]; then
     kept=$((aof_current_size > size ? kept + aof_current_size - size : kept))
     position=$((kept > position ? kept : position))
   fi
-  now="$marked $position $aof_current_size"
+  now="${foreign:-$marked} $position $aof_current_size"
   # A full volume, or another call that was faster, must not keep the role from being known.
   [ "$now" = "$kept_epoch $kept $size" ] || are_old ||
     { echo "$now" > $KEPT.new && mv $KEPT.new $KEPT; } 2> /dev/null || :
@@ -81,11 +110,14 @@ measure() {
 
 # lead EPOCH BEFORE COMMAND: lets the engine take writes, marks its data, and does the command.
 lead() {
-  # Without copies, or with its memory full, the engine would refuse the mark.
+  # Without copies, or with its memory full, the engine would refuse the mark. Data has only one.
   redis localhost 10 "CONFIG SET min-replicas-to-write 0 maxmemory 0
-REPLICAOF NO ONE
+REPLICAOF NO ONE${foreign:+
+MULTI
+FUNCTION DELETE ${foreign%:*}}
 FUNCTION LOAD REPLACE \"#!lua name=$mark\\nredis.register_function('$mark', \
-function() return '$1 $2' end)\"
+function() return '$1 $2' end)\"${foreign:+
+EXEC}
 $3"
 }
 

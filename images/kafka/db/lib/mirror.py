@@ -1,0 +1,224 @@
+"""The engine of the component `mirror`. It runs MirrorMaker while both its own role and the brokers
+say so, and answers verbs on a socket by what it reads from the two clusters after their question.
+"""
+
+import json
+import os
+import signal
+import socket
+import sys
+from contextlib import suppress
+from random import choice
+from struct import pack, unpack
+from time import monotonic, time
+
+from accounts import acls
+from backup import Overtaken
+from journal import SEEDED, Cluster, key_of
+from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused
+from link import COPIES
+from maker import Maker, make_identity, password
+from sdk import member_key
+from stream import MARKER, Unfit
+
+FOLLOWS, PROMOTED, WHOLE, DIVERGED = map(key_of, ["follows", "promoted", "whole", "diverged"])
+TICK_SECONDS, LATELY_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
+
+
+class Diverged(Exception):
+    """The peer's data does not go on where that of this cluster ends."""
+
+
+def dial(host):
+    client = Client(host, door=(7446, False))
+    # SaslHandshake, which has only the old encoding.
+    client.socket.sendall(pack(">ihhihh5s", 17, 17, 1, 0, -1, 5, b"PLAIN"))
+    client.read(*unpack(">i", client.read(4)))
+    client.call("SaslAuthenticate", text=f"\0link\0{password()}")
+    return client
+
+
+def offset_key(connector, name, index):
+    return key_of(connector, cluster="peer", partition=index, topic=name)
+
+
+def follow(own, peer, maker):
+    """The connector's name, when the journal says where it is to go on. Each promotion of the peer
+    has its own, as offsets of an earlier one would bring back what this cluster wrote since."""
+    (epoch, topics), follows = peer.noted(PROMOTED, (0, {})), own.noted(FOLLOWS)
+    connector, last = f"records-{epoch}", own.noted(PROMOTED, [0])[0]
+    if follows == SEEDED and not last:
+        own.write({FOLLOWS: epoch})
+    elif follows != epoch or epoch < last:
+        if epoch <= last:
+            raise Diverged("the peer has not noted where it took over")
+        maker.stop()
+        own.delete([it for it in own.topics if it.startswith(f"{own.journal}_")])
+        notes = {}
+        for name, (known, ends) in topics.items():
+            notes[key_of("id", of=connector, topic=name)] = known
+            if name in own.topics:  # else it was deleted here only, and comes back whole
+                notes |= {offset_key(connector, name, at): end - 1 for at, end in enumerate(ends)}
+        own.write(notes | {WHOLE: True, FOLLOWS: epoch})
+    for name, topic in peer.selected.items():
+        key = key_of("id", of=connector, topic=name)
+        if not own.noted(key):
+            own.write({key: topic["id"]})
+        if own.noted(key) != topic["id"]:
+            raise Diverged(f"the peer's topic {name} was deleted and made anew")
+    return connector
+
+
+def take_configs(own, peer):
+    """MirrorMaker would also copy what a topic only inherits, and settings would lose their say."""
+    names = own.selected.keys() & peer.selected.keys()
+    wanted = peer.configs(names)
+    for name, values in own.configs(names).items():
+        if values != wanted[name]:
+            changes = [
+                {"name": key, "operation": int(it is None), "value": it}
+                for key, it in (dict.fromkeys(values) | wanted[name]).items()
+            ]
+            topic = {"kind": 2, "name": name, "configs": changes}
+            own.client.call("IncrementalAlterConfigs", resources=[topic], check=False)
+
+
+class Progress:
+    """How far one connector has come."""
+
+    def __init__(self):
+        self.copied, self.passed, self.waiting = {}, {}, []
+        self.arrived = self.measured = self.configured = float("-inf")
+        self.token, self.began = None, monotonic()
+
+    def measure(self, own, peer, connector):
+        """The peer's ends, and how many offsets before them are not here."""
+        copied = {key: own.noted(offset_key(connector, *key), -1) + 1 for key in peer.keys}
+        moved = {key for key, it in copied.items() if it > self.copied.get(key, it)}
+        self.copied, now = copied, monotonic()
+        ends, starts = peer.offsets(copied, LATEST, True), peer.offsets(copied, EARLIEST)
+        for key, end in peer.offsets([it for it in ends if ends[it] < copied[it]], LATEST).items():
+            if end < copied[key]:
+                own.write({DIVERGED: f"the peer has lost records of topic {key[0]}"})
+                raise Diverged(own.noted(DIVERGED))
+        self.passed = {it: max(copied[it], starts[it], self.passed.get(it, 0)) for it in ends}
+        # What is missing after a time without sight of the peer may be as old as that time.
+        is_first = self.measured < 0
+        since = now if is_first or now < self.measured + LATELY_SECONDS else self.measured
+        for key in ends.keys() - moved:
+            # No offset of MirrorMaker tells of markers and aborted records at a log's end.
+            rest = peer.batches(peer.topics[key[0]], key[1], self.passed[key], ends[key])
+            for _, it, is_aborted in rest if monotonic() < now + 1 else ():
+                if it.count and not (it.flags & MARKER or is_aborted):
+                    if is_first and it.newest > 0:
+                        since = min(since, now - time() + it.newest / 1000)
+                    break
+                self.passed[key] = it.first + it.span + 1
+        if moved:
+            self.arrived = now
+        self.measured = now
+        self.waiting.append((since, ends))
+        if not self.lacks(self.waiting[0][1]) and not own.noted(WHOLE):
+            own.write({WHOLE: True})
+        self.waiting = [it for it in self.waiting if self.lacks(it[1])]
+        if len(self.waiting) > 64:
+            del self.waiting[1::2]
+        return ends, self.lacks(ends)
+
+    def lacks(self, ends):
+        return sum(max(0, end - self.passed.get(key, end)) for key, end in ends.items())
+
+
+class Worker:
+    def __init__(self, maker):
+        self.maker, self.link, self.hosts = maker, {}, []
+        self.own = self.peer = self.progress = self.task = None
+
+    def answer(self, verb, link, hosts):
+        if any(link.get(it) != self.link.get(it) for it in ("id", "role", "include")):
+            self.maker.stop(0 if link["role"] in ("Writer", "Unlinked") else 5)
+            self.own = self.peer = self.task = None
+        self.link, self.hosts = link, hosts
+        return self.tend() if verb == "link-status" else {}
+
+    def tend(self):
+        if self.link.get("role") != "Mirror":
+            return {}
+        who = "this cluster"
+        try:
+            self.own = self.own or Cluster(self.link, Client(choice(self.hosts)), Client)
+            self.own.refresh()
+            if COPIES not in acls(self.own.client) or self.own.journal not in self.own.topics:
+                self.maker.stop(0)
+                raise Refused("its brokers are no mirror")
+            self.own.read()
+            if why := self.own.noted(DIVERGED):
+                raise Diverged(why)
+            who = "the peer"
+            self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
+            self.peer.refresh()
+            if self.peer.journal not in self.peer.topics:
+                raise Refused("it does not serve the link")
+            self.peer.read()
+            who = "a partition"
+            return self.copy(self.own, self.peer)
+        except Diverged as error:
+            self.maker.stop()
+            return {"flow": "Diverged", "message": f"{error}: seed this mirror anew"}
+        except (OSError, Refused, Overtaken, Unfit) as error:
+            self.own, self.peer = self.own if who == "the peer" else None, None
+            return {"flow": "Connecting", "message": f"waits for {who}: {error}"}
+
+    def copy(self, own, peer):
+        connector = follow(own, peer, self.maker)
+        self.maker.run(own, connector)
+        if self.task != self.maker.task:
+            self.task, self.progress = self.maker.task, Progress()
+        ends, lag = self.progress.measure(own, peer, connector)
+        seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0
+        has_all = not lag and ends.keys() <= set(own.keys)
+        told = {"lag": lag, "lagSeconds": seconds}
+        token, progress = self.link.get("token"), self.progress
+        if token != progress.token or monotonic() > progress.configured + CONFIGS_SECONDS:
+            take_configs(own, peer)
+            progress.token, progress.configured = token, monotonic()
+        if token:
+            told["reached"] = has_all and peer.token(ends) == token
+        moves = monotonic() < self.progress.arrived + LATELY_SECONDS
+        if self.maker.is_ready() and (has_all or moves):
+            return told | {"flow": "Replicating" if own.noted(WHOLE) else "CatchingUp"}
+        if min(seconds, monotonic() - progress.began) < STALLED_SECONDS:
+            absent = sorted(ends.keys() - set(own.keys))
+            what = f" to make topic {absent[0][0]}" if absent else ""
+            return told | {"flow": "Connecting", "message": f"waits for MirrorMaker{what}"}
+        why = "nothing arrives: see whether volumes are full, and the log of the member of `mirror`"
+        return told | {"flow": "Stalled", "message": why}
+
+
+def main(heap, *java):
+    with suppress(FileNotFoundError):
+        os.remove(WORKER)
+    member_key(KEY)
+    make_identity()
+    worker, server = Worker(Maker(int(heap), java)), socket.socket(socket.AF_UNIX)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    server.bind(WORKER)
+    server.listen()
+    server.settimeout(TICK_SECONDS)
+    try:
+        while True:
+            try:
+                verb, _ = server.accept()
+            except TimeoutError:
+                worker.tend()
+                continue
+            with verb, suppress(OSError, json.JSONDecodeError):  # it may be killed at any time
+                question = json.loads(verb.makefile().readline())
+                verb.sendall(b" ")  # fails if it has given up
+                verb.sendall(json.dumps(worker.answer(*question)).encode())
+    finally:
+        worker.maker.stop(20)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,33 @@
+"""The last step of an upgrade."""
+
+from re import search
+from time import sleep
+
+from kafka import Client, Refused
+from sdk import done, pending
+
+
+def raise_features(client, quorum, present):
+    """Raises (1) the features to those of a cluster that this version founds."""
+    known, used = client.features()
+    raised = ("metadata.version", "eligible.leader.replicas.version")
+    wanted = {it["name"]: it["most"] for it in known if it["name"] in raised}
+    updates = [dict(name=k, level=to, kind=1) for k, to in wanted.items() if used.get(k, 0) < to]
+    if not updates:
+        done()
+    try:
+        client.call("UpdateFeatures", timeout=20000, updates=updates, check=False)
+    except Refused as error:
+        # Kafka never forgets a controller that left, and waits for its upgrade for ever.
+        old = search(r"Controller (\d+) ", str(error))
+        names = {one["number"]: one["name"] for one in present}
+        if not old or int(old[1]) in names:
+            raise
+        any_id = quorum["voters"][0]["dir"]
+        ghost = {"id": int(old[1]), "incarnation": any_id, "migrates": False, "listeners": []}
+        leader = Client(names[quorum["leader"]], "controller", 20)
+        leader.call("ControllerRegistration", features=known, **ghost)
+        pending(f"node {old[1]}, which left, no longer holds the upgrade back")
+    while not wanted.items() <= client.features()[1].items():
+        sleep(0.1)
+    done(True)

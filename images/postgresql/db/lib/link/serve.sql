@@ -1,0 +1,14 @@
+-- The role of the link :id. Only members of a mirror get to the database: see `hba`.
+\ir adopt.sql
+select shobj_description(it, 'pg_authid') is distinct from 'backlot link ' || :'id' as is_new
+  from to_regrole(quote_ident(:'user')) it \gset
+\if :is_new
+\set password `cat :'secrets'/link/password`
+begin;
+\ir drop.sql
+create role :"user" login replication password :'password';
+grant connect on database postgres to :"user";
+select format('comment on role %I is %L', :'user', 'backlot link ' || :'id') \gexec
+commit;
+\echo true
+\endif
