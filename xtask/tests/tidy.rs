@@ -36,7 +36,7 @@ agent: election member standard
 kubeio:
 mover: api standard
 operator: api core kubeio standard
-conform: api mover operator standard testkit
+conform: api core mover operator standard testkit
 plan: api core standard
 hub: api core kubeio plan standard
 cli: api conform core plan standard

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use backlot_standard::link::Mirror;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 
@@ -19,6 +20,11 @@ pub struct Claims {
 }
 
 impl Claims {
+    /// How the image mirrors, if it does.
+    pub fn mirror(&self) -> Option<&Mirror> {
+        self.manifest.links.as_ref()?.mirror.as_ref()
+    }
+
     /// Whether the image has the verb.
     pub fn has(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)

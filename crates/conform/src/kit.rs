@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use backlot_api::labels::COMPONENT;
+use backlot_api::labels::{COMPONENT, DATABASE};
 use backlot_api::{Database, DatabaseClass};
 use backlot_standard::layout;
 use backlot_standard::result::{Exit, VerbResult};
@@ -44,11 +45,16 @@ pub struct Answer {
 }
 
 /// What checks work with.
+#[derive(Clone)]
 pub struct Kit {
+    /// Name of its Database.
+    pub name: &'static str,
+    /// Members of each Database of a link.
+    pub link_members: u32,
     /// The container engine.
     pub engine: Engine,
     /// The cluster.
-    pub world: World,
+    pub world: Arc<World>,
     /// What the image claims.
     pub claims: Claims,
     /// The image.
@@ -77,7 +83,9 @@ impl Kit {
     ) -> Self {
         Self {
             engine,
-            world,
+            world: Arc::new(world),
+            name: NAME,
+            link_members: 1,
             claims,
             image: image.to_owned(),
             patience,
@@ -85,6 +93,14 @@ impl Kit {
             passwords: vec![],
             broken_stage: None,
             run: run.to_owned(),
+        }
+    }
+
+    /// A kit for the Database of this name in the same world.
+    pub fn about(&self, name: &'static str) -> Self {
+        Self {
+            name,
+            ..self.clone()
         }
     }
 
@@ -161,7 +177,7 @@ impl Kit {
     pub fn create_with(&self, spec: &Value) -> Result<()> {
         let database: Database = serde_json::from_value(json!({
             "apiVersion": "backlot.dev/v1alpha1", "kind": "Database",
-            "metadata": {"name": NAME, "namespace": NAMESPACE}, "spec": spec,
+            "metadata": {"name": self.name, "namespace": NAMESPACE}, "spec": spec,
         }))?;
         self.world
             .server
@@ -190,18 +206,21 @@ impl Kit {
     pub fn database(&self) -> Result<Database> {
         self.world
             .server
-            .get(NAMESPACE, NAME)
+            .get(NAMESPACE, self.name)
             .context("the Database is gone")
     }
 
     /// Whether there is a Database.
     pub fn has_database(&self) -> bool {
-        self.world.server.get::<Database>(NAMESPACE, NAME).is_some()
+        self.world
+            .server
+            .get::<Database>(NAMESPACE, self.name)
+            .is_some()
     }
 
     /// Edits the Database's spec.
     pub fn edit(&self, change: impl Fn(&mut Database)) -> Result<()> {
-        self.edit_named(NAME, change)
+        self.edit_named(self.name, change)
     }
 
     /// Edits an object, again if the operator writes its status meanwhile.
@@ -209,8 +228,16 @@ impl Kit {
     where
         K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned,
     {
+        self.edit_in(NAMESPACE, name, change)
+    }
+
+    /// The same in any namespace, or none.
+    pub fn edit_in<K>(&self, namespace: &str, name: &str, change: impl Fn(&mut K)) -> Result<()>
+    where
+        K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned,
+    {
         loop {
-            match self.world.server.edit(NAMESPACE, name, &change) {
+            match self.world.server.edit(namespace, name, &change) {
                 Ok(edited) => return edited.map(drop).with_context(|| format!("{name} is gone")),
                 Err(refused) if refused.status.as_u16() == 409 => {}
                 Err(refused) => bail!("{refused}"),
@@ -231,7 +258,7 @@ impl Kit {
         }
         self.world
             .server
-            .delete::<Database>(NAMESPACE, NAME, None)
+            .delete::<Database>(NAMESPACE, self.name, None)
             .map_err(|refused| anyhow!("{refused}"))?;
         self.wait("the Database is deleted", self.patience, || {
             Ok((!self.has_database() && self.pods().is_empty()).then_some(()))
@@ -273,6 +300,7 @@ impl Kit {
     /// The members' pods, by ordinal.
     pub fn pods(&self) -> Vec<Pod> {
         let mut pods: Vec<Pod> = self.world.server.list(NAMESPACE);
+        pods.retain(|pod| pod.labels().get(DATABASE).is_some_and(|it| it == self.name));
         pods.sort_by_key(|pod| {
             let name = pod.name_any();
             let ordinal = name

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Event;
 use serde_json::Value;
 
 use crate::engine::capture;
-use crate::kit::{Kit, NAME};
+use crate::kit::Kit;
 use crate::world::NAMESPACE;
 
 /// Ends of an engine in a row, seen by one wait, after which it is given up: with the agent's pauses,
@@ -23,7 +23,7 @@ impl Kit {
     /// print.
     pub fn story(&self) -> String {
         let mut story = String::new();
-        let database: Option<Database> = self.world.server.get(NAMESPACE, NAME);
+        let database: Option<Database> = self.world.server.get(NAMESPACE, self.name);
         let conditions = database
             .and_then(|database| database.status)
             .map(|status| status.conditions);

@@ -4,6 +4,7 @@
 //! unless `--keep` was asked for.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -18,10 +19,10 @@ use crate::kit::Kit;
 use crate::logs::complaint;
 use crate::machine::Machine;
 use crate::places::Places;
-use crate::processes;
 use crate::report::{self, Outcome, Results, Verdict, line, say};
 use crate::stage::Stage;
 use crate::world::World;
+use crate::{pair, processes};
 
 /// What to test and how.
 #[derive(Clone, Debug)]
@@ -34,8 +35,10 @@ pub struct Options {
     pub agent: PathBuf,
     /// Highest level to test.
     pub level: u8,
-    /// Names of the checks to run; all when empty.
+    /// Names of the checks to run, or of levels, as `L5`; all when empty.
     pub only: Vec<String>,
+    /// Members of each Database of a link, as far as the type allows.
+    pub link_members: u32,
     /// A program that tests what only this engine has, see `checks/extra.rs`.
     pub extra: Option<PathBuf>,
     /// Leave containers and folders.
@@ -51,7 +54,7 @@ pub fn run(options: &Options) -> Result<Results> {
     let unknown = options
         .only
         .iter()
-        .find(|name| !names().any(|known| known == name.as_str()));
+        .find(|name| !ALL.iter().any(|check| check.is_called(name)));
     if let Some(unknown) = unknown {
         bail!(
             "--only {unknown}: there is no such check; there are {}",
@@ -260,6 +263,8 @@ fn live_in(
         run,
         options.patience,
     );
+    kit.link_members =
+        (options.link_members).clamp(checks::smallest(&kit.claims), checks::largest(&kit.claims));
     let started = Instant::now();
     if note(
         results,
@@ -269,7 +274,7 @@ fn live_in(
         kit.make_class(),
     ) {
         for check in ALL.iter().filter(|check| check.level <= options.level) {
-            if options.only.is_empty() || options.only.iter().any(|name| name == check.name) {
+            if options.only.is_empty() || options.only.iter().any(|name| check.is_called(name)) {
                 one(&mut kit, check, results);
             }
         }
@@ -290,7 +295,9 @@ fn live_in(
         }
     }
     kit.world.machine(|machine| machine.save_logs());
-    kit.world.stop();
+    Arc::get_mut(&mut kit.world)
+        .context("a check still holds the cluster")?
+        .stop();
     Ok(())
 }
 
@@ -336,7 +343,10 @@ fn one(kit: &mut Kit, check: &Check, results: &mut Results) {
         started,
         (check.run)(kit).and_then(|()| answers_keep_the_standard(kit, check.level)),
     );
-    measure(kit, results);
+    // Of two Databases it would not be what one needs.
+    if check.stage < Stage::Apart {
+        measure(kit, results);
+    }
     // What a failed check left behind must not fail the next one.
     if results
         .outcomes
@@ -358,7 +368,7 @@ fn exit_code(line: &str) -> Option<i32> {
 
 /// No verb answered anything in the agents' own calls that the standard does not know (SPEC §7.2).
 fn answers_keep_the_standard(kit: &Kit, level: u8) -> Result<()> {
-    for member in kit.members() {
+    for member in pair::NAMES.map(|it| kit.about(it).members()).concat() {
         let log = kit.log(&member)?;
         if let Some(complaint) = log
             .lines()
@@ -381,19 +391,20 @@ fn answers_keep_the_standard(kit: &Kit, level: u8) -> Result<()> {
     Ok(())
 }
 
-/// Removes the Database, so that the next check begins with a new one.
+/// Removes the Databases, so that the next check begins with new ones.
 fn clear(kit: &Kit) {
     kit.release();
     kit.world.cluster().trouble.scheduling = false;
-    if kit.has_database() {
-        drop(kit.delete());
-    }
+    drop(pair::clear(kit));
 }
 
 fn set_up(kit: &mut Kit, stage: Stage) -> Result<()> {
     let members = match stage {
         Stage::One => checks::smallest(&kit.claims),
         Stage::Three => checks::three(&kit.claims),
+        Stage::Apart | Stage::Linked => {
+            return pair::with(kit, |it| it.set_up(stage == Stage::Linked));
+        }
     };
     let present = u32::try_from(kit.members().len())?;
     if kit.has_database() && present != members {

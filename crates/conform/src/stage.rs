@@ -7,6 +7,10 @@ pub enum Stage {
     One,
     /// A Database with three members, or as many more as the type's smallest number.
     Three,
+    /// A Database with records, and an empty one.
+    Apart,
+    /// The two, with a link that is Ready.
+    Linked,
 }
 
 impl Stage {
@@ -15,6 +19,8 @@ impl Stage {
         match self {
             Self::One => "of the smallest size",
             Self::Three => "with three members",
+            Self::Apart => "beside another",
+            Self::Linked => "with a mirror",
         }
     }
 }

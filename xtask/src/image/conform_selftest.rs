@@ -55,7 +55,7 @@ const fn by_itself(rule: &'static str, check: &'static str) -> Trial {
     by_lines(rule, "", check)
 }
 
-/// Rules that the fake engine cannot break, as it has neither TLS nor accounts. A type's file `test/broken` has one in each
+/// Rules that the fake engine cannot break, as it has no TLS, accounts or links. A type's file `test/broken` has one in each
 /// line: its name, the check, and a script of `sed` for the verbs.
 fn by_edits(store: &Store) -> Result<Vec<Trial>> {
     let mut trials = vec![];
@@ -273,7 +273,13 @@ fn judged(
     let is_static = !kit.names()?.contains(&trial.check.to_owned());
     let arguments: &[&str] = match (is_static, trial.is_sound || trial.base != FAKE) {
         (true, _) => &["--level", "0"],
-        (_, true) => &["--only", trial.check, "--patience", "120"],
+        (_, true) => &[
+            "--only",
+            trial.check,
+            "--patience",
+            "120",
+            "--link-members=1",
+        ],
         _ => &["--only", trial.check, "--patience", "25"],
     };
     let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();

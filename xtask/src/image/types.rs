@@ -165,8 +165,7 @@ fn text(store: &Store) -> Result<String> {
             count("notClaimed"),
         )?;
         failures.extend(outcomes.iter().filter_map(|outcome| remark(name, outcome)));
-        let checks = outcomes.iter().filter_map(|it| it["check"].as_str());
-        run.push((name.clone(), checks.map(str::to_owned).collect()));
+        run.push((name.clone(), checks(outcomes)));
     }
     let lacking = lacking(&run);
     if !lacking.is_empty() {
@@ -179,6 +178,13 @@ fn text(store: &Store) -> Result<String> {
         write!(text, "\n## What did not pass at once\n\n{failures}")?;
     }
     Ok(text)
+}
+
+/// Names of checks, but for those of links: most types have none, and one that gets them has changed since its run.
+fn checks(outcomes: &[Value]) -> BTreeSet<String> {
+    let of_all = outcomes.iter().filter(|it| it["level"] != 5);
+    let names = of_all.filter_map(|it| it["check"].as_str());
+    names.map(str::to_owned).collect()
 }
 
 /// What is said after a level that rests in part on an earlier image.

@@ -10,6 +10,7 @@ mod binding;
 mod cluster;
 mod extra;
 mod image;
+mod links;
 mod majority;
 mod member;
 mod parts;
@@ -23,7 +24,8 @@ use backlot_standard::verb::Verb;
 
 use crate::claims::Claims;
 use crate::kit::Kit;
-use crate::stage::Stage::{self, One, Three};
+use crate::pair::with;
+use crate::stage::Stage::{self, Apart, Linked, One, Three};
 
 pub use image::Static;
 
@@ -39,6 +41,13 @@ pub struct Check {
     pub not_claimed: fn(&Claims) -> Option<&'static str>,
     /// Fails with the reason.
     pub run: fn(&mut Kit) -> Result<()>,
+}
+
+impl Check {
+    /// Whether `name` is its own, or its level's: `L1` to `L5`.
+    pub fn is_called(&self, name: &str) -> bool {
+        name == self.name || name == format!("L{}", self.level)
+    }
 }
 
 /// A level's work that no image can claim yet.
@@ -116,23 +125,24 @@ pub const ALL: &[Check] = &[
     check(3, Three, "backups-can-be-killed", backup::none_of_three, backup::killed),
     check(3, Three, "backup-under-load-is-restored", backup::none_of_three, backup::under_load),
     check(3, One, "broken-streams-restore-nothing", backup::none, backup::broken_streams),
+    check(5, Apart, "target-with-data-is-refused", links::none, |kit| with(kit, links::target_with_data)),
+    check(5, Apart, "mirror-is-seeded-and-takes-no-writes", links::none, |kit| with(kit, links::seeded)),
+    check(5, Linked, "switchover-loses-nothing", links::none, |kit| with(kit, links::switchover)),
+    check(5, Linked, "link-survives-lost-members", links::none, |kit| with(kit, links::lost_members)),
+    check(5, Linked, "withdrawn-grant-stops-the-data", links::none, |kit| with(kit, links::withdrawn_grant)),
+    check(5, Linked, "switchover-waits-for-all-data", links::none, |kit| with(kit, links::switchover_without_data)),
+    check(5, Linked, "forced-out-writer-is-fenced-and-reseeded", links::none, |kit| with(kit, links::forced)),
+    check(5, Linked, "link-password-is-not-seen", links::none, |kit| with(kit, links::password)),
+    check(5, Linked, "unlinked-mirror-is-fenced-until-released", links::none, |kit| with(kit, links::unlinked)),
 ];
 
 /// What comes with later parts of the standard.
-pub const NOT_YET: &[NotYet] = &[
-    NotYet {
-        level: 4,
-        name: "upgrades",
-        reason: "no caller of this standard calls upgrade-plan",
-        concerns: every,
-    },
-    NotYet {
-        level: 5,
-        name: "links",
-        reason: "links are not part of this standard yet",
-        concerns: every,
-    },
-];
+pub const NOT_YET: &[NotYet] = &[NotYet {
+    level: 4,
+    name: "upgrades",
+    reason: "no caller of this standard calls upgrade-plan",
+    concerns: every,
+}];
 
 fn every(_: &Claims) -> bool {
     true
@@ -234,7 +244,7 @@ fn bound(claims: &Claims) -> Option<&Component> {
 }
 
 /// Most members.
-fn largest(claims: &Claims) -> u32 {
+pub fn largest(claims: &Claims) -> u32 {
     bound(claims).map_or(99, |component| component.members.max)
 }
 
