@@ -4,7 +4,7 @@
 #   BACKLOT_CACHE    where all that is built or run is kept (default: ~/.cache/backlot)
 
 .DEFAULT_GOAL := help
-.PHONY: demo-fleet clean-fleet e2e-fleet store-test conform-test dist help demo test check lint unit e2e e2e-all install generate cluster clean-cluster cluster-test csi-test images image-test image-test-all
+.PHONY: demo-fleet clean-fleet e2e-fleet e2e-links store-test conform-test dist help demo test check lint unit e2e e2e-all install generate cluster clean-cluster cluster-test csi-test images image-test image-test-all
 
 DENY_VERSION = 0.22.2
 DENY = $(or $(BACKLOT_CACHE),$(HOME)/.cache/backlot)/tools/cargo-deny-$(DENY_VERSION)/bin/cargo-deny
@@ -24,7 +24,7 @@ help: ## List the targets
 demo: ## Watch one operator run three database types: create, use, change, break, verify
 	cargo xtask demo
 
-demo-fleet: ## Watch a hub over two clusters: one view, a page, a patch in waves, a site cut off and back
+demo-fleet: ## Watch a hub over two clusters: one view, a page, a patch in waves, mirrors, a site cut off and back, switchovers
 	cargo xtask demo-fleet
 
 clean-fleet: ## Remove the clusters of demo-fleet
@@ -66,6 +66,9 @@ e2e: ## Life and backups of the types whose tests are quick, on a local cluster 
 
 e2e-fleet: ## The hub over two local clusters, with a real engine and a browser; part of e2e-all, not of make test
 	cargo xtask e2e --promise sites_are_one_fleet $(if $(TYPE),--type $(TYPE))
+
+e2e-links: ## Mirrors between two local clusters, 30 ms apart, through cuts and switchovers; part of e2e-all, not of make test
+	cargo xtask e2e --promise links_keep_one_writer $(if $(TYPE),--type $(TYPE))
 
 e2e-all: ## Every promise with every type on a local cluster of their own, and every broken image; longer, not part of make test
 	$(if $(TYPE),,cargo xtask image conform-selftest)

@@ -31,6 +31,39 @@ pub struct Site {
 }
 
 impl Site {
+    /// `east` on the local cluster of this name, and `west` on one beside it. Neither need run.
+    pub fn two(cluster: &str) -> Result<[Self; 2]> {
+        let site = |name, cluster: &str| Layout::new(cluster).map(|cluster| Self { name, cluster });
+        Ok([
+            site("east", cluster)?,
+            site("west", &format!("{cluster}-west"))?,
+        ])
+    }
+
+    /// Starts the cluster, and installs Backlot with these types and without a hub.
+    pub fn start(&self, profiles: &[Profile]) -> Result<()> {
+        xtask(&["cluster", "up", "--name", &self.cluster.name])?;
+        let mut install = vec!["install", "--cluster", &self.cluster.name];
+        install.extend(profiles.iter().flat_map(|it| ["--type", &it.class]));
+        xtask(&install).map(drop)
+    }
+
+    /// Sees to it that the hub runs here, and that the other site is connected.
+    pub fn gather(&self, other: &Self) -> Result<()> {
+        if self.kubectl(HUB).get("deployment", HUB)?.is_none() {
+            self.become_hub()?;
+            return other.dial_in(self);
+        }
+        peer(&self.cluster, &other.cluster)?;
+        self.wait_for_site(other.name, "Connected")
+    }
+
+    /// Removes the hub.
+    pub fn remove_hub(&self) -> Result<()> {
+        self.helm(&json!({"hub": {"enabled": false}, "site": {"access": "None"}}))?;
+        self.kubectl(HUB).remove_namespace()
+    }
+
     /// kubectl in a namespace.
     pub fn kubectl(&self, namespace: &str) -> Kubectl {
         Kubectl::with(self.cluster.environment(), namespace)

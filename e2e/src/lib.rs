@@ -9,6 +9,7 @@ pub mod faults;
 pub mod fleet;
 pub mod knocker;
 pub mod kubectl;
+pub mod link;
 pub mod load;
 pub mod outside;
 pub mod profile;

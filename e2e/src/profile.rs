@@ -8,6 +8,7 @@ use backlot_standard::accounts::Grant;
 use backlot_standard::binding::Told;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
+use backlot_standard::link::Links;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::metrics::Panel;
 use serde::Deserialize;
@@ -89,6 +90,8 @@ pub struct Offers {
     pub upgrade: Upgrade,
     /// What it takes more of while it runs.
     pub resize: Vec<Resource>,
+    /// Its links.
+    pub links: Links,
     /// Its maintenance.
     pub tasks: Vec<Task>,
     /// Panels of its own on a dashboard.
@@ -175,6 +178,7 @@ impl Profile {
                 version: manifest.version,
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,
+                links: manifest.links.unwrap_or_default(),
                 tasks: manifest.maintenance,
                 panels: manifest.metrics.map(|it| it.panels).unwrap_or_default(),
                 discovery: manifest.discovery.map(|it| it.by),
@@ -192,6 +196,16 @@ impl Profile {
             .join(&self.class)
             .join("test/quick")
             .is_file()
+    }
+
+    /// Whether it can be mirrored.
+    pub fn mirrors(&self) -> bool {
+        self.offers.links.mirror.is_some()
+    }
+
+    /// The component that copies for a mirror, where the engine does not.
+    pub fn worker(&self) -> Option<&str> {
+        self.offers.links.mirror.as_ref()?.worker.as_deref()
     }
 
     /// The profiles of every type that has one, by name.
@@ -214,7 +228,7 @@ impl Profile {
     }
 
     /// The type's client as a shell script: `write FROM TO`, `verify FROM TO`; it reads the binding in
-    /// `/bindings/db`.
+    /// `/bindings/db`. On a mirror it has the writer's password in `PEER_PASSWORD`.
     pub fn client(&self) -> Result<String> {
         if self.client_needs_own_image() {
             return Ok(r#"exec /db/test/workload "$@""#.to_owned());

@@ -30,6 +30,7 @@ pub mod rollout;
 pub mod tls_route;
 pub mod volume_snapshot;
 
+mod address;
 mod scalar;
 mod schema;
 mod shared;

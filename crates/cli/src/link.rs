@@ -135,7 +135,7 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         Some(("Consent", status.consent.clone())),
     ];
     table(
-        ["Link", ""],
+        ["Link", " "],
         rows.into_iter()
             .flatten()
             .map(|(key, value)| [key.to_owned(), value]),

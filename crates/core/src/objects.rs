@@ -18,7 +18,7 @@ use crate::cluster::Group;
 use crate::credentials::Record;
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};

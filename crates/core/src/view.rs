@@ -11,7 +11,7 @@ use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::wanted::Wanted;
 use crate::{credentials, exposure, names, origin, protection};

@@ -1,5 +1,7 @@
 //! Tables: facts in, step out. One row changes one thing.
 
+#[path = "seed_tests.rs"]
+mod seed;
 use super::*;
 
 struct Case {
@@ -56,13 +58,7 @@ fn name(step: &Step) -> String {
         Step::Start { founding: true } => "start founding".to_owned(),
         Step::Start { founding: false } => "start".to_owned(),
         Step::RunStopped(verb) => format!("run {}", verb.name()),
-        Step::Prepare
-        | Step::Seed
-        | Step::Clone
-        | Step::PostStart
-        | Step::Found
-        | Step::Finish
-        | Step::Exit => format!("{step:?}").to_lowercase(),
+        _ => format!("{step:?}").to_lowercase(),
     }
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use backlot_api::labels::UNLINK;
 use backlot_api::link::LinkHalf;
 use backlot_core::link::hub::new_half;
-use backlot_core::link::record::LinkRecord;
 use backlot_core::link::site::{self, End, Facts, Step};
+use backlot_core::link_record::LinkRecord;
 use backlot_core::{names, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
@@ -78,15 +78,10 @@ impl<A: Agents> Controller for Links<A> {
             random: rand::random(),
         }) {
             Step::Store(record) => {
-                let text =
-                    ByteString(serde_json::to_vec(&record).map_err(kube::Error::SerdeError)?);
-                let metadata = json!({"resourceVersion": secret.and_then(kube::ResourceExt::resource_version)});
-                let patch =
-                    Patch::Merge(json!({"metadata": metadata, "data": {LinkRecord::ENTRY: text}}));
-                let secrets = Api::<Secret>::namespaced(operator.client.clone(), &key.namespace);
-                secrets
-                    .patch(&name, &PatchParams::default(), &patch)
-                    .await?;
+                let secrets = Api::namespaced(operator.client.clone(), &key.namespace);
+                if let Some(secret) = secret {
+                    store(&secrets, secret, &record).await?;
+                }
                 tracing::info!(database = %key, link = record.half.link, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
             }
             Step::Tell(status) => {
@@ -102,12 +97,20 @@ impl<A: Agents> Controller for Links<A> {
             }
             // Volumes that were retained must hear of the end when they are taken back.
             Step::Remove if end.is_some() || !is_linked || is_given_up => {
-                remove(&api, &half).await?
+                remove(&api, &half).await?;
             }
             Step::Remove | Step::Rest => {}
         }
         Ok(AGAIN)
     }
+}
+
+async fn store(api: &Api<Secret>, secret: &Secret, record: &LinkRecord) -> kube::Result<Secret> {
+    let text = ByteString(serde_json::to_vec(record).map_err(kube::Error::SerdeError)?);
+    let metadata = json!({"resourceVersion": secret.resource_version()});
+    let patch = Patch::Merge(json!({"metadata": metadata, "data": {LinkRecord::ENTRY: text}}));
+    api.patch(&secret.name_any(), &PatchParams::default(), &patch)
+        .await
 }
 
 /// The finalizer goes first, so that this is never taken for a person's deletion.

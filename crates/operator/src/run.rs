@@ -168,13 +168,8 @@ fn start_controllers(
     );
     let declared = Declared(Arc::clone(operator));
     start(declared, 2, &queues.declared, leadership, metrics);
-    start(
-        Links(Arc::clone(operator)),
-        4,
-        &queues.links,
-        leadership,
-        metrics,
-    );
+    let links = Links(Arc::clone(operator));
+    start(links, 4, &queues.links, leadership, metrics);
     let look_at = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
         let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
         tokio::spawn(touch_when_leading(

@@ -1,7 +1,7 @@
 //! Links between clusters: what an image offers, is told, and answers (SPEC §5.12).
 
+use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

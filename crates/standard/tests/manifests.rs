@@ -84,3 +84,30 @@ fn founding_together_needs_an_engine_that_runs_and_leads_itself() {
     let said = of(", start: serial, change: set", "engine: stopped");
     assert_eq!(said.len(), 4, "{said:?}");
 }
+
+#[test]
+fn a_mirror_needs_its_standard_a_free_port_its_worker_and_its_directory() {
+    for (standard, mirror, secret, field) in [
+        ("0.10", "port: 4000", "other", None),
+        ("0.9", "port: 4000", "other", Some("standard")),
+        ("0.10", "port: 0", "other", Some("links.mirror.port")),
+        ("0.10", "port: 7446", "other", Some("links.mirror.port")),
+        (
+            "0.10",
+            "port: 4000, worker: copier",
+            "other",
+            Some("links.mirror.worker"),
+        ),
+        ("0.10", "port: 4000", "link", Some("secrets")),
+    ] {
+        let own = format!(
+            "links: {{mirror: {{mechanism: log, lagUnit: bytes, {mirror}}}}}\n\
+             secrets: [{{name: app}}, {{name: {secret}}}]\n\
+             binding: {{type: acme, port: client, uri: 'acme://{{hosts}}'}}"
+        );
+        let errors = manifest(standard, &own).check();
+        let said: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        let fields: Vec<_> = said.iter().filter_map(|it| it.split(':').next()).collect();
+        assert_eq!(fields, field.as_slice(), "{said:?}");
+    }
+}

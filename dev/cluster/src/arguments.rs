@@ -45,7 +45,7 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Let pods of this local cluster and of another reach each other's API server and node ports.
+    /// Let pods of this local cluster and of another reach each other's API server and node ports, 30 ms there and back.
     Peer {
         /// The other cluster.
         other: String,

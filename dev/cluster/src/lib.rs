@@ -27,8 +27,8 @@ use machine::slots::running;
 
 pub use arguments::Arguments;
 pub use layout::{CONTROL_PLANE, Layout, Node, cache, checkout};
+pub use local::peering::{ROUND_TRIP, cut, cut_port, open_node_ports, peer, round_trip};
 pub use local::{down, up};
-pub use machine::peering::{cut, open_node_ports, peer};
 pub use programs::control_plane::Options;
 pub use programs::images::{ctr, on_every_node};
 pub use programs::parts::ControlPlaneParts;
@@ -61,7 +61,12 @@ pub fn run(arguments: Arguments) -> Result<()> {
             // It becomes kubectl, so that signals, terminal and exit code are kubectl's own.
             Err(kubectl()?.command(arguments).exec()).context("start kubectl")
         }
-        (Command::Peer { other }, _) => peer(&layout, &Layout::new(&other)?),
+        (Command::Peer { other }, _) => {
+            let other = Layout::new(&other)?;
+            peer(&layout, &other)?;
+            println!("a round trip takes {:.1?}", round_trip(&layout, &other)?);
+            Ok(())
+        }
         (Command::Cut { other }, _) => cut(&layout, &Layout::new(&other)?),
         (Command::CsiSanity, _) => csi_sanity(),
         (Command::Selftest, Provider::Local) => local::selftest(),

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backlot_dev_cluster::{Layout, down};
+use backlot_dev_cluster::down;
 use backlot_e2e::cluster::xtask;
 use backlot_e2e::database::Database;
 use backlot_e2e::fleet::{HUB, Site};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub struct Fleet {
     pub east: Site,
@@ -21,22 +21,8 @@ pub struct Fleet {
 
 impl Fleet {
     pub fn new(cluster: &str, profile: Profile) -> Result<Self> {
-        let east = Site {
-            name: "east",
-            cluster: Layout::new(cluster)?,
-        };
-        let west = Site {
-            name: "west",
-            cluster: Layout::new(&format!("{cluster}-west"))?,
-        };
-        xtask(&["cluster", "up", "--name", &west.cluster.name])?;
-        xtask(&[
-            "install",
-            "--cluster",
-            &west.cluster.name,
-            "--type",
-            &profile.class,
-        ])?;
+        let [east, west] = Site::two(cluster)?;
+        west.start(std::slice::from_ref(&profile))?;
         let databases = [
             east.create("shop", "orders", &profile, profile.members)?,
             east.create("billing", "ledger", &profile, 1)?,
@@ -73,9 +59,8 @@ impl Fleet {
         self.east
             .kubectl(HUB)
             .run(&["delete", "rollouts", "--all"])?;
-        self.east
-            .helm(&json!({"hub": {"enabled": false}, "site": {"access": "None"}}))?;
-        for namespace in ["shop", "billing", HUB] {
+        self.east.remove_hub()?;
+        for namespace in ["shop", "billing"] {
             self.east.kubectl(namespace).remove_namespace()?;
         }
         // Other tests find the class as it was.

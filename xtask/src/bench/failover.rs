@@ -189,7 +189,7 @@ fn row(rounds: &[Round]) -> String {
 }
 
 /// In seconds, by nearest rank: of fewer than a hundred, p99 is the most.
-fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> String {
+pub(super) fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> String {
     times.sort();
     let at = |percent: &usize| (times.len() * percent).div_ceil(100).saturating_sub(1);
     let seconds = |at: usize| format!("{:.1}", times[at].as_secs_f64());

@@ -5,6 +5,7 @@ mod backup;
 pub mod failover;
 mod fleet;
 mod hub;
+mod link;
 mod skeleton;
 mod table;
 mod witness;
@@ -31,6 +32,8 @@ enum Suite {
     Fleet(fleet::Arguments),
     /// The hub's memory, requests and page, with many databases at several sites.
     Hub(hub::Arguments),
+    /// Lag of a mirror and how long nobody takes writes in a switchover, between two local clusters.
+    Link(link::Arguments),
     /// Speed, memory and size of backups and restores, beside zstd and restic.
     Backup(backup::Arguments),
 }
@@ -42,6 +45,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Suite::Failover(arguments) => failover::run(arguments),
         Suite::Fleet(arguments) => fleet::run(arguments),
         Suite::Hub(arguments) => hub::run(arguments),
+        Suite::Link(arguments) => link::run(arguments),
         Suite::Backup(arguments) => backup::run(arguments),
     }
 }

@@ -395,15 +395,7 @@ fn load_state(
         view_unsaved: false,
         volume,
         history: marks::history(&directory, ours),
-        engine: state::Engine {
-            running: hello.engine,
-            since: hello.engine.map(|_| std::time::Instant::now()),
-            starts: hello.starts,
-            started_at: hello.engine.map(|engine| engine.at),
-            last_exit: keeper_link::last_exit(settings, hello),
-            crashed: hello.engine.is_none() && hello.last_exit.is_some(),
-            ..state::Engine::default()
-        },
+        engine: engine_at_start(settings, hello),
         data: None,
         reported_data: None,
         role: None,
@@ -424,4 +416,17 @@ fn load_state(
         counters: state::Counters::default(),
     };
     (directory, is_volume, state)
+}
+
+/// The engine, by the keeper's first word.
+fn engine_at_start(settings: &Settings, hello: &Hello) -> state::Engine {
+    state::Engine {
+        running: hello.engine,
+        since: hello.engine.map(|_| std::time::Instant::now()),
+        starts: hello.starts,
+        started_at: hello.engine.map(|engine| engine.at),
+        last_exit: keeper_link::last_exit(settings, hello),
+        crashed: hello.engine.is_none() && hello.last_exit.is_some(),
+        ..state::Engine::default()
+    }
 }

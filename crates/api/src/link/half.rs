@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::decision::{Decision, Identity, Lag, Side};
-use crate::fleet::Address;
+use crate::address::Address;
 
 /// What the hub says. Nothing of it is secret.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::decision::{Decision, Identity, Lag, Side};
-use crate::fleet::Address;
+use crate::address::Address;
 
 /// Two Databases, and which of them takes writes.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::{Member, bound, gateway, kind_of, open, outer_port};
 use crate::build::{self, Kind, Object};
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::plan::{Plan, Target, Write};
 use crate::snapshot::{Snapshot, annotation, label, named};
 use crate::wanted::{Wanted, WantedExposure};
-use crate::{link, names, origin, pods};
+use crate::{door, names, origin, pods};
 
 /// Seconds that a resolver may keep the address of a pod.
 const POD_TTL: &str = "5";
@@ -89,7 +89,7 @@ pub(crate) fn services(
 /// The Service for the peer of a link, while that is granted.
 fn door(snapshot: &Snapshot, wanted: &Wanted) -> Option<Object> {
     let (door, mut service) = (LinkRecord::within(snapshot)?.door?, build::door(wanted));
-    if let Some(exposure) = link::door::exposure(&door, wanted, &snapshot.operator.exposure) {
+    if let Some(exposure) = door::exposure(&door, wanted, &snapshot.operator.exposure) {
         expose(snapshot, &mut service, (&exposure, None), &[]);
     }
     Some(service)

@@ -16,7 +16,7 @@ use super::mover::{self, Run, Work};
 use super::restoring;
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, find, is_open, since, snapshots, taking};
 use crate::course::Course::{self, Complete, Refused, Waits};
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::origin::RESTORING;
 use crate::origin::VERIFICATION_FAILED;
 use crate::reason::{Refusal, refuse};

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 
 use crate::build::has_leader;
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
 use crate::reason::{

@@ -8,7 +8,7 @@ use backlot_standard::result::ClusterHealth;
 use super::members::agent;
 use crate::build::has_leader;
 use crate::cluster;
-use crate::link::record::LinkRecord;
+use crate::link_record::LinkRecord;
 use crate::plan::{Activity, Plan};
 use crate::snapshot::{Observed, Snapshot};
 use crate::wanted::Wanted;

@@ -18,6 +18,7 @@ mod half_done;
 mod incidents;
 mod keeping;
 mod laws;
+mod linked;
 mod moving;
 mod network;
 mod observed;

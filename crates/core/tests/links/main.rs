@@ -1,5 +1,8 @@
 //! The decisions about links: single stories here, and all sorts of `orders`, in a `world` without Kubernetes.
 
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::similar_names, reason = "each side has a site")]
+
 mod orders;
 mod people;
 mod world;
@@ -38,20 +41,20 @@ fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
     let cases: [(&str, &str, Spoil); 7] = [
         ("NotGranted", "send: true", |it| it.sites[0].grant = None),
         ("NotGranted", "receive: true", |it| {
-            it.sites[1].grant = Some(grant(0))
+            it.sites[1].grant = Some(grant(0));
         }),
         ("NotEmpty", "use a new Database", |it| assert!(it.write(1))),
         ("Unsupported", "Mirror it", |it| {
-            it.link.spec.family = Family::Stretch
+            it.link.spec.family = Family::Stretch;
         }),
         ("Unsupported", "spec.include", |it| {
-            it.link.spec.include = vec!["a".into()]
+            it.link.spec.include = vec!["a".into()];
         }),
         ("Incompatible", "other by log", |it| {
-            it.sites[1].end.engine = "other".into()
+            it.sites[1].end.engine = "other".into();
         }),
         ("WorkerMissing", "components.w.members", |it| {
-            it.sites[1].end.links.mirror.as_mut().unwrap().worker = Some("w".into())
+            it.sites[1].end.links.mirror.as_mut().unwrap().worker = Some("w".into());
         }),
     ];
     for (reason, words, spoil) in cases {

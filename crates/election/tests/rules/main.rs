@@ -447,3 +447,29 @@ fn a_copy_that_is_too_far_behind_waits_for_leave_to_be_rebuilt() {
         "{order:?}"
     );
 }
+
+#[test]
+fn who_refounds_leads_alone_and_others_give_up_their_data_also_after_elections_that_it_missed() {
+    let anew = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
+    let (mut seeder, mut now) = (Member::start(2, anew), 0);
+    while !matches!(seeder.0.order().1, Order::Lead { .. }) {
+        now += 100;
+        assert!(now < 10 * LEASE, "it needs nobody's vote");
+        seeder.step(Input::Tick, now);
+    }
+    let mut later = stored(voters(3));
+    later.promised.epoch = 50;
+    let mut other = Member::start(1, later);
+    let heartbeat = Heartbeat {
+        register: seeder.0.stored().register.clone().unwrap(),
+        sent: now,
+        chain: Some(seeder.0.stored().chain.clone()),
+        rebuild: false,
+        hands_over: false,
+    };
+    let said = other.hear(2, Message::Heartbeat(heartbeat), now);
+    assert!(
+        matches!(said.last(), Some((_, Message::HeartbeatAck(ack))) if ack.replica == Replica::Diverged),
+        "{said:?}"
+    );
+}

@@ -11,6 +11,7 @@ mod crash_after_every_write;
 mod faults;
 mod hostile;
 mod issuers;
+mod links;
 mod nodes;
 mod other_hands;
 mod quotas;

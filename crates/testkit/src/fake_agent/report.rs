@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use backlot_standard::STANDARD;
 use backlot_standard::accounts::AppliedAccounts;
+use backlot_standard::link::{LinkOutput, LinkReport};
 use backlot_standard::manifest::Elections;
 use backlot_standard::operation::{OperationReport, OperationState};
 use backlot_standard::result::{
@@ -85,7 +86,8 @@ impl State {
             offset: data.offset,
             history: format!("h{}", data.history),
         });
-        let writable = leads || (role == Role::Peer && self.is_ready(agent));
+        let writable = (leads || (role == Role::Peer && self.is_ready(agent)))
+            && link(agent).is_none_or(|it| it.link.role.takes_writes());
         Some(RoleOutput {
             role,
             writable,
@@ -139,7 +141,7 @@ impl State {
                 accounts: self.accounts(agent),
                 ..agent.config.clone()
             },
-            link: None,
+            link: link(agent),
             restored: false,
             log: None,
             nearly_full: BTreeMap::new(),
@@ -151,4 +153,19 @@ impl State {
                 .collect(),
         }
     }
+}
+
+/// An engine is at once what its link says, and has nothing that a seed would discard.
+fn link(agent: &Agent) -> Option<LinkReport> {
+    let view = agent.view.as_ref()?.link.clone()?;
+    Some(LinkReport {
+        link: view.link,
+        serial: view.serial,
+        applied: agent.phase == Phase::Running,
+        seeded: view.seed.filter(|it| it.member == agent.member),
+        output: LinkOutput {
+            empty: Some(true),
+            ..LinkOutput::default()
+        },
+    })
 }

@@ -2,6 +2,7 @@
 
 mod down;
 mod faults;
+pub mod peering;
 mod readiness;
 mod selftest;
 mod status;

@@ -4,7 +4,6 @@
 pub mod cgroup;
 pub mod mounts;
 pub mod network;
-pub mod peering;
 pub mod requirements;
 pub mod shared;
 pub mod slots;

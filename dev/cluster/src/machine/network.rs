@@ -144,7 +144,7 @@ fn ensure_namespace(name: &str) -> Result<()> {
     ip(&format!("-n {name} link set lo up")).map(drop)
 }
 
-pub(super) fn link_exists(network: &str, device: &str) -> Result<bool> {
+pub fn link_exists(network: &str, device: &str) -> Result<bool> {
     let links = ip(&format!("-n {network} -o link show"))?;
     Ok(links.lines().any(|line| {
         let name = line.split(": ").nth(1).unwrap_or_default();
@@ -153,13 +153,13 @@ pub(super) fn link_exists(network: &str, device: &str) -> Result<bool> {
 }
 
 /// Settings below /proc/sys/net belong to the namespace of who writes them.
-pub(super) fn set_forwarding(network: &str, value: u8) -> Result<()> {
+pub fn set_forwarding(network: &str, value: u8) -> Result<()> {
     let network = format!("--net=/run/netns/{network}");
     let setting = format!("net/ipv4/ip_forward={value}");
     run("nsenter", [&network, "--", "sysctl", "-q", "-w", &setting]).map(drop)
 }
 
 /// Runs `ip` with arguments that are separated by single spaces.
-pub(super) fn ip(arguments: &str) -> Result<String> {
+pub fn ip(arguments: &str) -> Result<String> {
     run("ip", arguments.split(' '))
 }

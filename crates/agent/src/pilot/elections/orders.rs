@@ -188,17 +188,7 @@ async fn carry_out(
         return Err(format!("{}: {}", verb.name(), outcome.message()));
     }
     if pilot.state.borrow().session.starts == starts {
-        pilot.update_session(|session| {
-            session.is_done = true;
-            session.has_led = gives && matches!(order, Order::Lead { .. });
-            if !gives {
-                session.under = Order::Fence;
-            }
-            if verb == Verb::Follow {
-                // An image without the verb `clone` replaced the data just now.
-                session.too_far_behind = None;
-            }
-        });
+        pilot.update_session(|session| session.finish(verb));
     }
     // Elections wait for the position, and clients for the news that there is a leader.
     polls::ask_role(pilot, starts).await

@@ -282,6 +282,18 @@ pub struct Counters {
 }
 
 impl Session {
+    /// Notes that the verb of an order is done.
+    pub fn finish(&mut self, verb: Verb) {
+        self.is_done = true;
+        self.has_led = matches!(verb, Verb::Promote | Verb::Acks | Verb::LinkFollow);
+        if verb == Verb::Follow {
+            // An image without the verb `clone` replaced the data just now.
+            self.too_far_behind = None;
+        } else if !self.has_led {
+            self.under = ElectionOrder::Fence;
+        }
+    }
+
     /// Notes that the engine may be under an order from now on.
     pub fn begin(&mut self, order: &ElectionOrder, lead: Lead) {
         self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });

@@ -84,11 +84,7 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
     let view = situation.view;
     let own = view.member(situation.member)?;
     let group = view.group_of(own)?;
-    let component = view
-        .components
-        .get(&own.component)
-        .cloned()
-        .unwrap_or_default();
+    let component = view.components.get(&own.component).cloned();
     let mut members = view.members.clone();
     // Nobody knows this member's address and volume better than itself.
     let mut own_entry = members.iter_mut();
@@ -106,7 +102,7 @@ pub fn build(call: &Call, deadline_seconds: u32, situation: &Situation<'_>) -> O
         params.entry("epoch").or_insert_with(|| intent.epoch.into());
     }
     let wanted = config::wanted(view, situation.member, situation.manifest);
-    let mut resources = component.resources;
+    let mut resources = component.unwrap_or_default().resources;
     let limits = [resources.memory_bytes, situation.memory_limit];
     let limits = limits.into_iter().filter(|limit| *limit > 0);
     resources.memory_bytes = limits.min().unwrap_or(0);

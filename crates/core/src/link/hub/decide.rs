@@ -89,11 +89,11 @@ fn advance(scene: &mut Scene<'_>) {
         }
         Phase::Switching => conclude(scene),
         _ if scene.is_consent(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
-            go(scene, writer, Phase::Seeding)
+            go(scene, writer, Phase::Seeding);
         }
         Phase::Seeding if scene.flowing().is_ok() => go(scene, writer, Phase::Mirroring),
         Phase::Mirroring if !is_wanted && scene.may_switch().is_ok() => {
-            go(scene, writer, Phase::Switching)
+            go(scene, writer, Phase::Switching);
         }
         Phase::Proposed | Phase::Seeding | Phase::Mirroring | Phase::Forced => {}
     }

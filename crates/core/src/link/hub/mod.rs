@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::door::ADDRESSES;
+use crate::door::ADDRESSES;
 use crate::snapshot::Observed;
 use scene::Scene;
 

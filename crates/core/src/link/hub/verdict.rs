@@ -57,33 +57,39 @@ fn storable(lag: &Lag) -> Lag {
     }
 }
 
-fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
-    let (spec, writer, consent) = (&scene.link.spec, scene.decision.writer, scene.consent());
-    let (from, to) = (spec.at(writer), spec.at(writer.other()));
-    let not = |reason: &str, why: String| Err((reason.to_owned(), why));
-    let or_force = |(reason, why): Obstacle| match may_force(scene) {
-        Ok(()) => (
-            reason,
-            format!(
-                "{why}. To let {} write without what it lacks, set spec.force: {consent}",
-                spec.at(spec.writer)
-            ),
-        ),
-        Err(_) => (reason, why),
-    };
+fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
+    if may_force(scene).is_err() {
+        return (reason, why);
+    }
+    let (wanted, consent) = (scene.link.spec.at(scene.link.spec.writer), scene.consent());
+    (
+        reason,
+        format!("{why}. To let {wanted} write without what it lacks, set spec.force: {consent}"),
+    )
+}
+
+/// Why the hub does not act on what a person has ordered.
+fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
+    let spec = &scene.link.spec;
     if scene.is_consent(spec.force.as_ref()) {
         may_force(scene)?;
     }
     if let Some(side) = scene.ahead() {
-        return Err(or_force(scene.obstacle(
-            side,
-            "HubBehind",
-            "it knows a later decision than the hub, which waits until both sites say the same; only deleting a LinkGrant stops the data meanwhile",
-        )));
+        let why = "it knows a later decision than the hub, which waits until both sites say the same; only deleting a LinkGrant stops the data meanwhile";
+        return Err(with_way_out(scene, scene.obstacle(side, "HubBehind", why)));
     }
     if scene.is_consent(spec.reseed.as_ref()) {
         may_reseed(scene)?;
     }
+    Ok(())
+}
+
+fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
+    let (spec, writer, consent) = (&scene.link.spec, scene.decision.writer, scene.consent());
+    let (from, to) = (spec.at(writer), spec.at(writer.other()));
+    let not = |reason: &str, why: String| Err((reason.to_owned(), why));
+    let or_force = |it| with_way_out(scene, it);
+    check_orders(scene)?;
     match scene.decision.phase {
         Phase::Proposed if spec.writer != writer => not(
             "NotBegun",

@@ -9,8 +9,8 @@ use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
 use jiff::Timestamp;
 
-use crate::link::door;
-use crate::link::record::LinkRecord;
+use crate::door;
+use crate::link_record::LinkRecord;
 use crate::snapshot::{ExposurePolicy, Snapshot};
 use crate::wanted::Wanted;
 use crate::{cluster, origin};

@@ -8,8 +8,7 @@ mod role;
 
 use backlot_api::link::{LinkHalfStatus, Phase};
 
-use super::keys::Keys;
-use super::record::LinkRecord;
+use crate::link_record::{Keys, LinkRecord};
 use facts::Refusal;
 pub use facts::{End, Facts, Member};
 

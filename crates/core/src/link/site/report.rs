@@ -6,8 +6,8 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts, Member, Refusal};
-use crate::link::door;
-use crate::link::record::LinkRecord;
+use crate::door;
+use crate::link_record::LinkRecord;
 use crate::status::{conditions, verdict};
 
 /// After so long a status is written although it says the same: the hub must tell a quiet site from a dead operator.

@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts};
-use crate::link::door;
-use crate::link::record::LinkRecord;
+use crate::door;
+use crate::link_record::LinkRecord;
 
 /// How much the serial rises when a cluster joins: members then refuse a record of before, and the end of that, too.
 const JOINED: u64 = 2;

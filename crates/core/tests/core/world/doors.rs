@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use backlot_core::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
 use backlot_core::snapshot::UsableImage;
 use backlot_standard::accounts::AppliedAccounts;
+use backlot_standard::link::LinkReport;
 use backlot_standard::rotation::AppliedRotation;
 use backlot_standard::sealed::Files;
 use backlot_standard::tls::Stage;
@@ -79,6 +80,18 @@ impl Shape {
 }
 
 impl World {
+    /// A member is at once what its link says, and has nothing that a seed would discard.
+    pub fn link(&self, member: &str) -> Option<LinkReport> {
+        let view = self.held_view(member)?.link.clone()?;
+        Some(LinkReport {
+            link: view.link,
+            serial: view.serial,
+            applied: true,
+            seeded: view.seed,
+            output: from(json!({"empty": true})),
+        })
+    }
+
     /// What a member finds in the sealed part of its view.
     pub fn unsealed(&self, member: &str) -> Option<Files> {
         let view = self.held_view(member)?;

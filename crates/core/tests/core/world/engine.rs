@@ -240,7 +240,7 @@ impl World {
                 } else {
                     Role::Follower
                 },
-                writable: is_leader,
+                writable: is_leader && self.link(name).is_none_or(|it| it.link.role.takes_writes()),
                 term: Some(term),
                 position: None,
             },

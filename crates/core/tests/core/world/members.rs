@@ -467,7 +467,7 @@ impl World {
             },
             restored: self.restored,
             log: None,
-            link: None,
+            link: self.link(name),
             nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
             full_at_bytes: full.iter().map(|it| ("data".into(), it.1)).collect(),
             blocked: agent.blocked.clone(),

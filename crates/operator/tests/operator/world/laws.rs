@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use backlot_api::database::{DeletionPolicy, GroupStatus};
 use backlot_api::{Database, labels};
+use backlot_core::names;
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use backlot_testkit::fake_agent::FakeMembers;
@@ -109,7 +110,7 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                         "Secret {name} deleted before its cluster's volumes"
                     );
                 }
-                "services" if name.ends_with("-external") => {}
+                "services" if name.ends_with("-external") || name == names::door(super::NAME) => {}
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }

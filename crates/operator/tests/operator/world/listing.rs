@@ -43,7 +43,8 @@ fn ours<K: Resource<DynamicType = ()> + DeserializeOwned>(server: &ApiServer) ->
     server.list::<K>("").into_iter().filter(is_ours).collect()
 }
 
-fn fill<K: Resource + Clone + PartialEq + Debug>(cache: &Cache<K>, objects: &[K]) {
+/// A whole list arrives.
+pub fn fill<K: Resource + Clone + PartialEq + Debug>(cache: &Cache<K>, objects: &[K]) {
     cache.take("", Event::Init);
     for object in objects {
         cache.take("", Event::InitApply(object.clone()));

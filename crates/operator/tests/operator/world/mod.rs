@@ -33,7 +33,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub use agents::MemoryAgents;
-pub use listing::Listing;
+pub use listing::{Listing, fill};
 
 /// Namespace of the tests' Databases.
 pub const NAMESPACE: &str = "default";

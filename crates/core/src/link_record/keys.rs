@@ -20,7 +20,7 @@ const PERIOD: i64 = 30 * 86_400;
 
 /// One end's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     private: [u8; 32],
     public: String,
     shared: Option<[u8; 32]>,
@@ -28,7 +28,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) fn new(random: [u8; 32]) -> Self {
+    pub(crate) fn new(random: [u8; 32]) -> Self {
         Self {
             private: random,
             public: BASE64.encode(PublicKey::from(&StaticSecret::from(random))),
@@ -37,12 +37,12 @@ impl Keys {
         }
     }
 
-    pub(super) fn public(&self) -> String {
+    pub(crate) fn public(&self) -> String {
         self.public.clone()
     }
 
     /// Agrees with the holder of a public key; `None` if that is none, or one that makes the secret known.
-    pub(super) fn agree(&mut self, peer: &str) -> Option<()> {
+    pub(crate) fn agree(&mut self, peer: &str) -> Option<()> {
         let peer: [u8; 32] = BASE64.decode(peer).ok()?.try_into().ok()?;
         let shared = StaticSecret::from(self.private).diffie_hellman(&peer.into());
         shared
@@ -51,7 +51,7 @@ impl Keys {
     }
 
     /// Answers whether another period has begun.
-    pub(super) fn renew(&mut self, now: Timestamp) -> bool {
+    pub(crate) fn renew(&mut self, now: Timestamp) -> bool {
         std::mem::replace(&mut self.period, now.as_second() / PERIOD) != self.period
     }
 
@@ -65,7 +65,7 @@ impl Keys {
     }
 
     /// Also those of the neighbouring periods: clocks differ, and an operator may be away.
-    pub(super) fn trusted(&self) -> Vec<String> {
+    pub(crate) fn trusted(&self) -> Vec<String> {
         let public = |period| {
             let pair = Ed25519KeyPair::from_seed_unchecked(self.tunnel(period)?.as_ref()).ok()?;
             Some(BASE64.encode(pair.public_key()))
@@ -76,7 +76,7 @@ impl Keys {
     }
 
     /// What members get.
-    pub(super) fn files(&self) -> Option<BTreeMap<String, String>> {
+    pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         let password = Sha256::digest(self.derive("backlot link password")?);
         let key = BASE64.encode(self.tunnel(self.period)?);
         Some(

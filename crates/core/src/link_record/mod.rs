@@ -1,5 +1,7 @@
 //! A cluster's link as its site has accepted it. It is kept in the cluster's Secret, so that it stays with the data.
 
+mod keys;
+
 use std::collections::BTreeMap;
 
 use backlot_api::link::{Door, LinkHalfSpec, LinkRole, Linked};
@@ -9,9 +11,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::keys::Keys;
 use crate::gates;
 use crate::snapshot::{Snapshot, entry};
+pub(crate) use keys::Keys;
 
 /// The last link of a cluster. It stays when that is over: a member that was away must hear so.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,12 +26,12 @@ pub struct LinkRecord {
     /// The door, while it is granted.
     pub(crate) door: Option<Door>,
     /// Whether all its data is the link's: it was the writer, or was seen empty while it was fenced.
-    pub(super) has_joined: bool,
-    pub(super) is_whole: bool,
-    pub(super) is_copy: bool,
-    pub(super) seeded_at: Option<Time>,
+    pub(crate) has_joined: bool,
+    pub(crate) is_whole: bool,
+    pub(crate) is_copy: bool,
+    pub(crate) seeded_at: Option<Time>,
     /// Absent when the link is over.
-    pub(super) keys: Option<Keys>,
+    pub(crate) keys: Option<Keys>,
 }
 
 impl LinkRecord {
@@ -46,7 +48,7 @@ impl LinkRecord {
     }
 
     /// One that changes nothing yet; without keys, one that is over.
-    pub(super) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
+    pub(crate) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
             id: gates::hash(&json!(half.link_uid)),
             epoch: half.decision.epoch,

@@ -10,7 +10,7 @@ use crate::wanted::{Wanted, WantedExposure};
 use crate::{names, pods};
 
 /// Most addresses that a peer is told.
-pub(super) const ADDRESSES: usize = 9;
+pub(crate) const ADDRESSES: usize = 9;
 
 fn exposure_type(door: &Door) -> Option<ExposureType> {
     match door.kind {
@@ -58,7 +58,7 @@ pub(crate) fn exposure(
 }
 
 /// Each as `host:port`; none before Kubernetes has chosen them.
-pub(super) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Option<Vec<String>> {
+pub(crate) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Option<Vec<String>> {
     let (name, operator) = (names::door(&wanted.name), &snapshot.operator);
     let service = named(&snapshot.objects.services, &name)?;
     let port = match door.kind {

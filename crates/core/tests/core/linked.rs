@@ -1,0 +1,255 @@
+//! What a link does to the rest of a Database: its door, status, routes and backups.
+
+use backlot_api::job::Task;
+use backlot_api::link::{LinkGrantSpec, LinkHalf, LinkHalfStatus};
+use backlot_core::link::site::{self, End, Facts, Step};
+use backlot_core::link_record::LinkRecord;
+use backlot_core::protection::archiver;
+use backlot_core::{names, validate};
+use jiff::SignedDuration;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::scene::Scene;
+use crate::world::{NAME, Shape, World, from};
+
+/// The writer and phase of each epoch, from 1. The Database is the target.
+const COURSE: [(&str, &str); 6] = [
+    ("Source", "Proposed"),
+    ("Source", "Seeding"),
+    ("Source", "Mirroring"),
+    ("Source", "Switching"),
+    ("Target", "Mirroring"),
+    ("Target", "Switching"),
+];
+
+/// Has the site follow the decision of an epoch until it only has a status to tell.
+fn follow(world: &mut World, epoch: usize, door: &Value) -> LinkHalfStatus {
+    let (writer, phase) = COURSE[epoch - 1];
+    let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
+    let grant: LinkGrantSpec =
+        from(json!({"peer": peer, "send": !door.is_null(), "receive": true, "door": door}));
+    let spec = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": peer,
+        "peerIdentity": {"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")},
+        "decision": {"epoch": epoch, "writer": writer, "phase": phase, "since": "2026-01-01T00:00:00Z"}});
+    let half = LinkHalf::new(NAME, from(spec));
+    for _ in 0..10 {
+        let snapshot = world.snapshot();
+        let end = End {
+            links: from(json!({"mirror": {"mechanism": "log", "port": 4000, "lagUnit": "bytes"}})),
+            ..End::of(&snapshot, &validate::routed(&snapshot).unwrap())
+        };
+        let record = match site::step(&Facts {
+            now: world.now,
+            half: &half,
+            grant: Some(&grant),
+            end: Some(&end),
+            random: [7; 32],
+        }) {
+            Step::Store(record) => ByteString(serde_json::to_vec(&record).unwrap()),
+            Step::Tell(status) => return *status,
+            step @ (Step::Remove | Step::Rest) => panic!("{step:?}"),
+        };
+        let data = &mut world.objects.secret.as_mut().unwrap().data;
+        data.as_mut()
+            .unwrap()
+            .insert(LinkRecord::ENTRY.to_owned(), record);
+        world.settle();
+    }
+    panic!("never at rest in epoch {epoch}");
+}
+
+fn go_through(world: &mut World, epochs: std::ops::RangeInclusive<usize>) {
+    for epoch in epochs {
+        let status = follow(world, epoch, &json!({"type": "ClusterIP"}));
+        assert_eq!(status.conditions[0].reason, "Applied", "{status:?}");
+    }
+}
+
+fn door(world: &mut World) -> Option<&mut Service> {
+    let mut services = world.objects.services.iter_mut();
+    services
+        .find(|it| it.name_any() == names::door(NAME))
+        .map(|it| &mut **it)
+}
+
+#[test]
+fn each_door_has_its_service_and_is_published_once_it_has_an_address() {
+    let ready = World::ready(Shape::Quorum, json!({"members": 3}));
+    let host = format!(
+        "{}.{}",
+        names::door(NAME),
+        ready.database.namespace().unwrap()
+    );
+    let pods = ready.objects.pods.iter();
+    let pods: Vec<_> = pods
+        .map(|it| format!("{}:7445", ready.report(&it.name_any()).address))
+        .collect();
+    let balancer = json!({"type": "LoadBalancer", "sourceRanges": ["10.0.0.0/8"]});
+    let named = json!({"type": "NodePort", "addresses": ["a", "b:1", "[::1]", "[::1]:2"]});
+    for (asked, kind, addresses) in [
+        (
+            json!({"type": "ClusterIP"}),
+            "ClusterIP",
+            format!("{host}.svc.cluster.local:7445"),
+        ),
+        (json!({"type": "PodAddress"}), "ClusterIP", pods.join(" ")),
+        (
+            json!({"type": "NodePort"}),
+            "NodePort",
+            format!("{host}.db.example:30001"),
+        ),
+        (named, "NodePort", "a:30001 b:1 [::1]:30001 [::1]:2".into()),
+        (
+            balancer,
+            "LoadBalancer",
+            "[2001:db8::1]:7445 lb.example:7445".into(),
+        ),
+    ] {
+        let (mut world, is_exposed) = (ready.clone(), kind != "ClusterIP");
+        let first = follow(&mut world, 1, &asked);
+        assert_eq!(
+            first.conditions[0].reason == "DoorPending",
+            is_exposed,
+            "{first:?}"
+        );
+        let service = door(&mut world).unwrap();
+        let spec = json!(service.spec);
+        assert_eq!(spec["type"], kind);
+        assert_eq!(spec["loadBalancerSourceRanges"], asked["sourceRanges"]);
+        assert_eq!(
+            service.annotations().get("dns/hostname").cloned(),
+            is_exposed.then(|| format!("{host}.db.example"))
+        );
+        let ports = service.spec.as_mut().unwrap().ports.as_mut().unwrap();
+        assert_eq!((ports.len(), ports[0].port), (1, 7445));
+        ports[0].node_port = is_exposed.then_some(30001);
+        service.status = from(
+            json!({"loadBalancer": {"ingress": [{"ip": "2001:db8::1"}, {"hostname": "lb.example"}]}}),
+        );
+        assert_eq!(follow(&mut world, 1, &asked).addresses.join(" "), addresses);
+        assert!(follow(&mut world, 1, &Value::Null).addresses.is_empty());
+        assert_eq!(door(&mut world), None, "{asked}");
+    }
+}
+
+#[test]
+fn a_door_that_is_refused_says_why_and_has_no_service() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    follow(&mut world, 1, &json!({"type": "NodePort"}));
+    assert!(door(&mut world).is_some());
+    world.exposure.types = from(json!(["LoadBalancer"]));
+    for (kind, ranges, words) in [
+        ("NodePort", json!([]), "exposure.types"),
+        ("LoadBalancer", json!([]), "a LoadBalancer needs them"),
+        ("LoadBalancer", json!(["all"]), "`all` is no network"),
+        ("ClusterIP", json!(["10.0.0.0/8"]), "no other type"),
+    ] {
+        let mut world = world.clone();
+        let status = follow(
+            &mut world,
+            1,
+            &json!({"type": kind, "sourceRanges": ranges}),
+        );
+        let said = &status.conditions[0];
+        assert!(
+            said.reason == "DoorRefused" && said.message.contains(words),
+            "{said:?}"
+        );
+        assert!(status.addresses.is_empty() && door(&mut world).is_none());
+    }
+}
+
+#[test]
+fn status_and_routes_follow_the_role() {
+    for shape in [Shape::Quorum, Shape::Elected] {
+        let mut world = World::ready(shape, json!({"members": 3}));
+        for (epochs, role, available, summary, routes) in [
+            (
+                1..=3,
+                "Mirror",
+                "True Mirror",
+                "Ready: it mirrors west/shop/orders",
+                [0, 3],
+            ),
+            (4..=5, "Writer", "True", "Ready", [1, 2]),
+            (
+                6..=6,
+                "Fenced",
+                "False Fenced",
+                "Fenced: the link it",
+                [0, 3],
+            ),
+        ] {
+            go_through(&mut world, epochs);
+            let status = json!(world.database.status);
+            assert_eq!(status["link"]["role"], role);
+            assert_eq!(status["link"]["copy"], role == "Mirror");
+            assert!(
+                world.condition("Available").starts_with(available),
+                "{status}"
+            );
+            assert!(
+                status["summary"].as_str().unwrap().starts_with(summary),
+                "{status}"
+            );
+            let endpoints = |name: String| {
+                let slice = json!(
+                    world
+                        .objects
+                        .slices
+                        .iter()
+                        .find(|it| it.name_any() == name)
+                        .unwrap()
+                );
+                slice["endpoints"].as_array().map_or(0, Vec::len)
+            };
+            assert_eq!(
+                [names::service(NAME), names::read_only_service(NAME)].map(endpoints),
+                routes,
+                "{role}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_copy_stores_no_log_and_is_backed_up_anew_after_its_seed() {
+    let mut scene =
+        Scene::new(json!({"members": 3, "backup": {"store": "vault", "logArchive": true}}));
+    let archives = |scene: &Scene| {
+        let databases = [scene.world.database.clone().into()];
+        let movers = archiver::wanted(&databases, scene.offers(), &scene.snapshot().operator);
+        (
+            scene.world.held_view("orders-0").unwrap().log_archive,
+            movers.len(),
+        )
+    };
+    scene.settle();
+    scene.complete("a", &["a"]);
+    assert_eq!(archives(&scene), (true, 1));
+    scene.world.now = scene.now + SignedDuration::from_mins(1);
+    go_through(&mut scene.world, 1..=2);
+    assert_eq!(archives(&scene), (false, 0));
+    scene.pass(1);
+    assert_eq!(scene.task(), None);
+    go_through(&mut scene.world, 3..=3);
+    scene.now = scene.world.now;
+    scene.pass(1);
+    scene.assert("Protected", "False NoBackupYet");
+    assert!(matches!(scene.task(), Some(Task::Backup(..))));
+    scene.complete("b", &["a", "b"]);
+    scene.assert("Protected", "True");
+    assert!(
+        scene
+            .world
+            .condition("Protected")
+            .contains("a mirror stores no log")
+    );
+    scene.pass(1);
+    assert_eq!(scene.task(), None);
+    go_through(&mut scene.world, 4..=5);
+    assert_eq!(archives(&scene), (true, 1));
+}

@@ -1,0 +1,251 @@
+//! Whichever write fails in the life of a link, it has one key, and its mirror takes writes only when a person says so.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use backlot_api::link::{LinkGrant, LinkHalf, LinkRole};
+use backlot_core::link::hub::new_half;
+use backlot_core::link_record::LinkRecord;
+use backlot_core::names;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller as _;
+use backlot_operator::links::Links;
+use backlot_standard::manifest::Elections;
+use backlot_standard::verb::Verb;
+use backlot_testkit::fake_agent::FakeImage;
+use backlot_testkit::fault::{Fault, When};
+use k8s_openapi::api::core::v1::Service;
+use serde_json::{Value, json};
+
+use crate::world::{NAME, NAMESPACE, World, database, fill, from};
+
+struct Site {
+    world: World,
+    knows_grants: bool,
+    /// Every public key that the present link has had.
+    keys: BTreeSet<String>,
+    /// Whether neither record nor member may let clients write.
+    is_held: bool,
+}
+
+fn decision(epoch: u64, phase: &str) -> Value {
+    json!({"epoch": epoch, "writer": "Source", "phase": phase, "since": "2026-01-01T00:00:00Z"})
+}
+
+impl Site {
+    async fn new() -> Self {
+        let mut image = FakeImage::new(Elections::Engine).unwrap();
+        image.manifest.standard = from(json!("0.10"));
+        image.manifest.links =
+            from(json!({"mirror": {"mechanism": "log", "port": 4000, "lagUnit": "bytes"}}));
+        image
+            .verbs
+            .extend([Verb::LinkApply, Verb::LinkSeed, Verb::LinkStatus]);
+        let mut world = World::of(image);
+        world
+            .server
+            .create(&database(NAME, json!({"members": 1})))
+            .unwrap();
+        world.settle().await;
+        world.must_be_ready();
+        Self {
+            world,
+            knows_grants: true,
+            keys: BTreeSet::new(),
+            is_held: false,
+        }
+    }
+
+    fn half(&self) -> Option<LinkHalf> {
+        self.world.server.get(NAMESPACE, NAME)
+    }
+
+    fn edit_half(&self, change: impl FnOnce(&mut LinkHalf)) {
+        self.world
+            .server
+            .edit(NAMESPACE, NAME, change)
+            .unwrap()
+            .unwrap();
+    }
+
+    fn delete_half(&self) {
+        self.world
+            .server
+            .delete::<LinkHalf>(NAMESPACE, NAME, None)
+            .unwrap();
+    }
+
+    fn says(&self, words: &str) -> bool {
+        let status = self.half().and_then(|it| it.status).unwrap_or_default();
+        status.confirmed && status.conditions[0].message.contains(words)
+    }
+
+    fn record(&self) -> Option<LinkRecord> {
+        LinkRecord::of(self.world.server.get(NAMESPACE, "orders-cluster").as_ref())
+    }
+
+    /// What the member's view says.
+    fn role(&self) -> LinkRole {
+        let status = self.world.members.status(NAMESPACE, "orders-0").unwrap();
+        status.link.unwrap().link.role
+    }
+
+    fn has_door(&self) -> bool {
+        self.world
+            .server
+            .get::<Service>(NAMESPACE, &names::door(NAME))
+            .is_some()
+    }
+
+    async fn step(&mut self) {
+        let epoch = self.world.epoch;
+        self.world.step().await;
+        let (world, caches) = (&self.world, &self.world.operator.caches);
+        fill(&caches.link_halves, &world.server.list(""));
+        if self.knows_grants {
+            fill(&caches.link_grants, &world.server.list(""));
+        }
+        let key = Key {
+            namespace: NAMESPACE.to_owned(),
+            name: NAME.to_owned(),
+        };
+        let controller = Links(Arc::clone(&world.operator));
+        tokio::select! {
+            _ = Box::pin(controller.reconcile(&key, world.epoch)) => {}
+            () = world.connection.crash() => {}
+        }
+        if world.connection.crashed() {
+            self.world.restart_operator();
+        }
+        if self.world.epoch != epoch {
+            // Who follows one that died fares no better.
+            self.world
+                .connection
+                .inject(When::Write(3), Fault::StopAfter);
+        }
+        let record = self.record();
+        self.keys
+            .extend(json!(record)["keys"]["public"].as_str().map(str::to_owned));
+        if self.is_held {
+            assert!(!record.unwrap().role().takes_writes() && !self.role().takes_writes());
+        }
+    }
+
+    async fn until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        for _ in 0..40 {
+            self.step().await;
+            if is_done(self) {
+                return;
+            }
+        }
+        panic!(
+            "never {what}: {} {:?}",
+            json!(self.half()),
+            self.world.errors
+        );
+    }
+
+    async fn become_mirror(&mut self) {
+        let server = &self.world.server;
+        let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
+        let spec =
+            json!({"peer": peer, "send": true, "receive": true, "door": {"type": "ClusterIP"}});
+        server
+            .create::<LinkGrant>(&from(
+                json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": spec}),
+            ))
+            .unwrap();
+        let spec = json!({"link": "it", "linkUid": server.revision().to_string(), "family": "Mirror", "side": "Target",
+            "peer": peer, "decision": decision(1, "Proposed")});
+        server
+            .create(&new_half(NAMESPACE, NAME, from(spec)))
+            .unwrap();
+        self.until("fit", |it| it.says("it is empty")).await;
+        assert_eq!((self.role(), self.has_door()), (LinkRole::Writer, true));
+        self.edit_half(|it| {
+            it.spec.decision = from(decision(2, "Seeding"));
+            it.spec.peer_identity =
+                from(json!({"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")}));
+        });
+        self.until("a mirror", |it| it.says("it is Mirror")).await;
+        assert_eq!(self.role(), LinkRole::Mirror);
+        self.is_held = true;
+    }
+
+    /// From no link to no link.
+    async fn live(&mut self) {
+        self.become_mirror().await;
+        let before = self.half().unwrap();
+        self.edit_half(|it| it.metadata.finalizers = None);
+        self.delete_half();
+        assert_eq!(self.half(), None);
+        self.until("made again", |it| it.half().is_some()).await;
+        assert_eq!(self.half().unwrap().spec, before.spec);
+
+        self.world
+            .server
+            .delete::<LinkGrant>(NAMESPACE, NAME, None)
+            .unwrap();
+        self.until("closed", |it| it.says("LinkGrant") && !it.has_door())
+            .await;
+        assert_eq!(self.role(), LinkRole::Fenced);
+
+        self.is_held = false;
+        self.delete_half();
+        self.until("released", |it| {
+            it.half().is_none() && it.world.condition(NAME, "Ready").0 == "True"
+        })
+        .await;
+        assert_eq!(
+            (self.role(), self.world.database().status.unwrap().link),
+            (LinkRole::Unlinked, None)
+        );
+        let told = before.status.unwrap().identity.unwrap().public_key;
+        assert_eq!(std::mem::take(&mut self.keys), BTreeSet::from([told]));
+    }
+}
+
+/// In each life every third write fails, and in each another is the first.
+async fn survives(fault: Fault) {
+    let mut site = Site::new().await;
+    for first in 1..=3 {
+        site.world.restart_operator();
+        let (connection, epoch) = (site.world.connection.clone(), site.world.epoch);
+        for write in (first..200).step_by(3) {
+            connection.inject(When::Write(write), fault);
+        }
+        site.live().await;
+        let struck = connection.writes().iter().filter_map(|it| it.fault).count();
+        assert!(struck > 5 || site.world.epoch > epoch + 5);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_survives_a_crash_after_every_write() {
+    survives(Fault::StopAfter).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_survives_the_loss_of_every_reply() {
+    survives(Fault::LoseReply).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_survives_a_conflict_at_every_write() {
+    survives(Fault::Conflict).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
+    let mut site = Site::new().await;
+    site.become_mirror().await;
+    site.world.restart_operator();
+    site.knows_grants = false;
+    for _ in 0..4 {
+        site.step().await;
+    }
+    assert_eq!((site.role(), site.has_door()), (LinkRole::Mirror, true));
+    fill(&site.world.operator.caches.link_grants, &[]);
+    site.until("fenced", |it| it.role() == LinkRole::Fenced)
+        .await;
+}
