@@ -68,7 +68,7 @@ FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
 must_look() { look || later "The engine of $DB_SELF_ID does not answer." 1; }
 
 # is_relayed: whether it leads without taking writes.
-is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *) false ;; esac; }
+is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *) false ;; esac }
 
 # leave_relay: makes the data of such a leader final, and ends a copy that is on its way.
 leave_relay() {
