@@ -39,6 +39,8 @@ const PASSING: [&str; 7] = [
     "WaitsForSite",
 ];
 
+const STAYS: &str = "A switchover stays asked for, and begins when it can. To withdraw it, switch over to the present writer.";
+
 /// Runs it.
 pub async fn run(
     api: &Api<DatabaseLink>,
@@ -55,6 +57,12 @@ pub async fn run(
         return output.print(&link, |_| text(&link, status));
     };
     let patch = json!({"metadata": {"uid": link.uid()}, "spec": edit(&link, status, &verb)?});
+    // Only an edit has the hub try again.
+    let is_abandoned = status.abandoned_generation == link.metadata.generation;
+    if let Some(decision) = status.decision.as_ref().filter(|_| is_abandoned) {
+        let back = Patch::Merge(json!({"spec": {"writer": decision.writer}}));
+        api.patch(name, &PatchParams::default(), &back).await?;
+    }
     let edited = api
         .patch(name, &PatchParams::default(), &Patch::Merge(patch))
         .await?;
@@ -80,7 +88,7 @@ pub async fn run(
             };
         ensure!(
             is_done || PASSING.contains(&reason),
-            "{}\nWhat you asked for stays in the link's spec.",
+            "{}\n{STAYS}",
             status.summary
         );
         news.tell(status.summary);

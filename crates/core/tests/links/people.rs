@@ -148,3 +148,31 @@ fn a_lying_hub_gets_no_more_than_was_granted() {
         assert_eq!(world.writable(), EAST);
     }
 }
+
+#[test]
+fn loss_is_offered_only_when_the_writer_is_in_trouble() {
+    let offers = |world: &World| {
+        world
+            .link
+            .status
+            .iter()
+            .any(|it| it.summary.contains("spec.force"))
+    };
+    let mut world = switching();
+    for _ in 0..12 {
+        world.round();
+        assert!(!offers(&world), "{:?}", world.link.status);
+    }
+    world.sites[1].is_away = true;
+    world.ask_for(Side::Source);
+    settles(&mut world, "SiteAway", WEST);
+    assert!(offers(&world));
+}
+
+#[test]
+fn a_switchover_that_was_given_up_does_not_hide_that_data_stands_still() {
+    let mut world = switching();
+    world.sites[1].grant = None;
+    world.wait(61);
+    settles(&mut world, "NotGranted", EAST);
+}

@@ -175,13 +175,13 @@ impl<'a> Scene<'a> {
     /// Whether a planned switchover may begin: only in a link that is well in its present direction.
     pub(super) fn may_switch(&self) -> Result<(), Obstacle> {
         let (spec, mirror) = (&self.link.spec, self.decision.writer.other());
+        let lag = self.flowing()?.lag.clone().unwrap_or_default();
         if self.status.abandoned_generation.is_some()
             && self.status.abandoned_generation == self.link.metadata.generation
         {
-            let why = "it did not get all data in time. Set spec.writer back, or raise spec.timeoutSeconds to try again";
+            let why = "it did not get all data in time. Set spec.writer back; then try again, maybe with more spec.timeoutSeconds";
             return Err(self.obstacle(mirror, "SwitchoverAbandoned", why));
         }
-        let lag = self.flowing()?.lag.clone().unwrap_or_default();
         self.compatible()?;
         if self.current(mirror.other())?.log_behind {
             let why = "as a mirror it would drop log that is in no store. Mend that, or turn logArchive off";

@@ -1,11 +1,15 @@
 //! What a link's status says.
 
 use backlot_api::link::{DatabaseLinkStatus, Lag, LinkRole, Phase, Side};
+use jiff::SignedDuration;
 
 use super::decide::{may_force, may_reseed};
 use super::scene::{Obstacle, Scene};
 use crate::fleet::summary::line;
 use crate::status::{conditions, verdict};
+
+/// Time that sites have to take up a decision.
+const STEP: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
     let (ready, risk) = (ready(scene), split_brain(scene));
@@ -58,7 +62,11 @@ fn storable(lag: &Lag) -> Lag {
 }
 
 fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
-    if may_force(scene).is_err() {
+    // Loss is offered only where the other is in trouble, and not for the moments that each step takes.
+    let is_new = scene.now.duration_since(scene.decision.since.0) < STEP;
+    let is_well = scene.applied(scene.link.spec.writer.other()).is_ok();
+    let is_stuck = ["SiteAway", "HubBehind"].contains(&&*reason) || !is_new && !is_well;
+    if !is_stuck || may_force(scene).is_err() {
         return (reason, why);
     }
     let (wanted, consent) = (scene.link.spec.at(scene.link.spec.writer), scene.consent());

@@ -154,7 +154,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
     {
         return Err((
             "Seeding",
-            format!("{} makes the first copy{any_words}", seed.member),
+            format!("{} copies the peer's data{any_words}", seed.member),
         ));
     }
     if let Some(late) = end
@@ -165,7 +165,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
         let said = words(late).unwrap_or_default();
         return Err((
             "MembersNotReady",
-            format!("{} is not ready as {role:?}{said}", late.name),
+            format!("{} is not yet ready as {role:?}{said}", late.name),
         ));
     }
     if !record.has_joined && record.half.side != record.half.decision.writer {
