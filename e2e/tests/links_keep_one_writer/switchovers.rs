@@ -38,7 +38,7 @@ pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
     cut_port(cluster, port.parse()?)?;
     link.write(Source)?;
     link.edit(&json!({"writer": Target, "timeoutSeconds": 15}))?;
-    link.wait_says("set spec.force")?;
+    link.wait_says("Connecting:")?;
     println!("{}", link.status()?["summary"]);
     link.writes_alone(Source)?;
     lacks(link, Target, link.last())?;
