@@ -135,6 +135,8 @@ impl Run {
                 .filter_map(|it| it.half.as_ref())
                 .max_by_key(|it| it.spec.decision.epoch);
             world.ask_for(newest.unwrap().spec.decision.writer);
+            // The consent goes by the epoch of whoever is asked for.
+            world.settle();
             world.link.spec.force = world.consent();
             world.settle();
         }
