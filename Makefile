@@ -67,8 +67,8 @@ e2e: ## Life and backups of the types whose tests are quick, on a local cluster 
 e2e-fleet: ## The hub over two local clusters, with a real engine and a browser; part of e2e-all, not of make test
 	cargo xtask e2e --promise sites_are_one_fleet $(if $(TYPE),--type $(TYPE))
 
-e2e-links: ## Mirrors between two local clusters, 30 ms apart, through cuts and switchovers; part of e2e-all, not of make test
-	cargo xtask e2e --promise links_keep_one_writer $(if $(TYPE),--type $(TYPE))
+e2e-links: ## Links between two local clusters and a hub at a third, 30 ms apart, through cuts and switchovers; part of e2e-all, not of make test
+	cargo xtask e2e --promise links_lose_no_write $(if $(TYPE),--type $(TYPE))
 
 e2e-all: ## Every promise with every type on a local cluster of their own, and every broken image; longer, not part of make test
 	$(if $(TYPE),,cargo xtask image conform-selftest)

@@ -33,11 +33,18 @@ pub struct Site {
 impl Site {
     /// `east` on the local cluster of this name, and `west` on one beside it. Neither need run.
     pub fn two(cluster: &str) -> Result<[Self; 2]> {
-        let site = |name, cluster: &str| Layout::new(cluster).map(|cluster| Self { name, cluster });
-        Ok([
-            site("east", cluster)?,
-            site("west", &format!("{cluster}-west"))?,
-        ])
+        let east = Self {
+            name: "east",
+            cluster: Layout::new(cluster)?,
+        };
+        let west = east.beside("west")?;
+        Ok([east, west])
+    }
+
+    /// One more beside this one.
+    pub fn beside(&self, name: &'static str) -> Result<Self> {
+        let cluster = Layout::new(&format!("{}-{name}", self.cluster.name))?;
+        Ok(Self { name, cluster })
     }
 
     /// Starts the cluster, and installs Backlot with these types and without a hub.
@@ -52,6 +59,8 @@ impl Site {
     pub fn gather(&self, other: &Self) -> Result<()> {
         if self.kubectl(HUB).get("deployment", HUB)?.is_none() {
             self.become_hub()?;
+        }
+        if self.kubectl(HUB).get("secret", other.name)?.is_none() {
             return other.dial_in(self);
         }
         peer(&self.cluster, &other.cluster)?;

@@ -198,6 +198,11 @@ impl Profile {
             .is_file()
     }
 
+    /// The family of its link, if it has one.
+    pub fn family(&self) -> Option<backlot_standard::link::Family> {
+        Some(self.offers.links.offered().next()?.0)
+    }
+
     /// Whether it can be mirrored.
     pub fn mirrors(&self) -> bool {
         self.offers.links.mirror.is_some()

@@ -51,7 +51,7 @@ pub fn run(types: &Types) -> Result<()> {
     )?;
     let links: Vec<_> = mirrored
         .iter()
-        .map(|it| Link::new(&east, &west, it))
+        .map(|it| Link::new(&east, [&west, &east], it))
         .collect();
     for link in &links {
         story.step(

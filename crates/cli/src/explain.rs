@@ -108,9 +108,9 @@ fn changes(manifest: &Manifest) -> String {
         .iter()
         .map(|it| format!("Task {}: {}.", it.name, it.description));
     let tls = manifest.tls.iter().map(|_| "It has TLS.".to_owned());
-    let mirror = manifest
-        .mirror()
-        .map(|it| format!("A link mirrors it by {}.", it.mechanism));
+    let link = manifest
+        .link()
+        .map(|(family, it)| format!("A link of the family {family:?} works by {}.", it.mechanism));
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(
@@ -130,7 +130,7 @@ fn changes(manifest: &Manifest) -> String {
         .chain(ranges)
         .chain(tasks)
         .chain(tls)
-        .chain(mirror)
+        .chain(link)
         .chain(grants)
         .chain(objects)
         .collect();

@@ -1,7 +1,7 @@
 //! `backlot fleet link`: shows a link, and edits its spec as a person would.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backlot_api::link::{DatabaseLink, DatabaseLinkStatus, Side};
+use backlot_api::link::{DatabaseLink, DatabaseLinkStatus, Family, Side};
 use clap::Subcommand;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
@@ -99,6 +99,11 @@ pub async fn run(
 }
 
 fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
+    let family = link.spec.family;
+    ensure!(
+        family == Family::Mirror,
+        "in a {family:?} both take writes. To go on without a lost site, delete the other's LinkHalf"
+    );
     let (consent, spec) = match verb {
         Verb::Reseed { consent } => (Some(consent), json!({"reseed": consent, "force": null})),
         Verb::Switchover { to, force } => {
@@ -134,13 +139,18 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
     let risk = status
         .condition("SplitBrainRisk")
         .filter(|it| it.status == "True");
+    let (first, second) = match link.spec.family {
+        Family::Mirror => ("Writer", "Mirror"),
+        Family::Stretch => ("Writer", "Guest"),
+        Family::Peer => ("Peer", "Peer"),
+    };
     let rows = [
-        Some(("Writer", link.spec.at(writer).to_string())),
-        Some(("Mirror", link.spec.at(writer.other()).to_string())),
+        Some((first, link.spec.at(writer).to_string())),
+        Some((second, link.spec.at(writer.other()).to_string())),
         Some(("Status", status.summary.clone())),
         risk.map(|it| ("Warning", it.message.clone())),
         Some(("Lag", status.lag.clone().unwrap_or_default().to_string())),
-        Some(("Consent", status.consent.clone())),
+        (link.spec.family == Family::Mirror).then(|| ("Consent", status.consent.clone())),
     ];
     table(
         ["Link", " "],

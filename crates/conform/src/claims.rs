@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use backlot_standard::link::Mirror;
+use backlot_standard::link::Family;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 
@@ -20,9 +20,9 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// How the image mirrors, if it does.
-    pub fn mirror(&self) -> Option<&Mirror> {
-        self.manifest.links.as_ref()?.mirror.as_ref()
+    /// The family of the image's link, if it has one.
+    pub fn family(&self) -> Option<Family> {
+        Some(self.manifest.link()?.0)
     }
 
     /// Whether the image has the verb.

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{
-    DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, LinkGrant, LinkHalf, LinkHalfStatus,
-    LinkRole, Side,
+    DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, Family, LinkGrant, LinkHalf,
+    LinkHalfStatus, LinkRole, Side,
 };
 use backlot_standard::verb::Verb;
 use kube::ResourceExt as _;
@@ -31,7 +31,7 @@ const READING: Duration = Duration::from_secs(30);
 pub struct Pair {
     /// The one that is to take writes; its records are those that count.
     pub writer: Kit,
-    /// The other one.
+    /// The other one, also where it is a guest or a peer.
     pub mirror: Kit,
     _hub: Hub,
 }
@@ -84,6 +84,11 @@ impl Pair {
         [&self.writer, &self.mirror]
     }
 
+    /// Whether the link is of this family.
+    pub fn is_of(&self, family: Family) -> bool {
+        self.writer.claims.family() == Some(family)
+    }
+
     /// Makes what is not there: a source with records, an empty target, and their link if it is wanted.
     pub fn set_up(&mut self, is_linked: bool) -> Result<()> {
         if !self.mirror.has_database() {
@@ -92,6 +97,10 @@ impl Pair {
             self.mirror.create_end()?;
             self.wait_healthy()?;
             self.writer.write(100)?;
+            // What a peer gets must find a place.
+            if self.is_of(Family::Peer) {
+                self.mirror.write(1)?;
+            }
         }
         if is_linked {
             if self.link().is_err() {
@@ -109,7 +118,7 @@ impl Pair {
         let link: DatabaseLink = serde_json::from_value(json!({
             "metadata": {"name": LINK, "finalizers": [UNLINK]},
             // It is the kit that gives up.
-            "spec": {"source": address(Side::Source), "target": address(Side::Target), "timeoutSeconds": 3600},
+            "spec": {"family": self.writer.claims.family(), "source": address(Side::Source), "target": address(Side::Target), "timeoutSeconds": 3600},
         }))?;
         Ok(self.writer.world.server.create(&link).map(drop)?)
     }
@@ -167,17 +176,18 @@ impl Pair {
 
     /// Waits until both Databases are Ready.
     pub fn wait_healthy(&self) -> Result<()> {
-        self.ends().into_iter().try_for_each(|end| {
-            let members = end.link_members + u32::from(end.worker().is_some());
-            end.wait_ready(members).context(end.name)
-        })
+        self.ends().into_iter().try_for_each(Kit::wait_end_ready)
     }
 
     /// Runs the workload on the mirror until it succeeds with one of the passwords: the data may have brought the writer's.
     fn on_mirror(&self, mode: &str, records: u32, limit: Duration) -> Result<Result<(), String>> {
         let hosts = self.mirror.hosts(&self.mirror.bound_members());
         let mut complaints = vec![];
-        for password in BTreeSet::from([self.mirror.password()?, self.writer.password()?]) {
+        let mut passwords = BTreeSet::from([self.mirror.password()?]);
+        if self.is_of(Family::Mirror) {
+            passwords.insert(self.writer.password()?);
+        }
+        for password in passwords {
             match self
                 .mirror
                 .workload(mode, records, &hosts, &password, limit)
@@ -255,7 +265,13 @@ impl Kit {
     }
 
     fn worker(&self) -> Option<String> {
-        self.claims.mirror()?.worker.clone()
+        self.claims.manifest.link()?.1.worker.clone()
+    }
+
+    /// Waits until its Database is Ready, with its worker.
+    pub fn wait_end_ready(&self) -> Result<()> {
+        self.wait_ready(self.link_members + u32::from(self.worker().is_some()))
+            .context(self.name)
     }
 
     /// Creates a Database that can be either end.

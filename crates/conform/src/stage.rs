@@ -20,7 +20,7 @@ impl Stage {
             Self::One => "of the smallest size",
             Self::Three => "with three members",
             Self::Apart => "beside another",
-            Self::Linked => "with a mirror",
+            Self::Linked => "with a link",
         }
     }
 }

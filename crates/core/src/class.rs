@@ -7,6 +7,7 @@ use std::ops::Deref;
 use backlot_api::database_class::{ClassVersion, DatabaseClassStatus, InspectedVersion};
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
 use backlot_standard::changes::{PointOfNoReturn, Resource};
+use backlot_standard::link::Family;
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -140,7 +141,8 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     }
     let mut ranges = manifest.upgrade.ranges.iter();
     let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
-    let mirrors = manifest.mirror().is_some();
+    let family = manifest.link().map(|it| it.0);
+    let mirrors = family == Some(Family::Mirror);
     let declared = [
         (Verb::UpgradeStep, has_step),
         (Verb::Maintain, !manifest.maintenance.is_empty()),
@@ -154,9 +156,9 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             manifest.secrets.iter().any(|it| it.rotation.is_some()),
         ),
         (Verb::Object, !manifest.objects.is_empty()),
-        (Verb::LinkApply, mirrors),
-        (Verb::LinkSeed, mirrors),
-        (Verb::LinkStatus, mirrors),
+        (Verb::LinkApply, family.is_some()),
+        (Verb::LinkSeed, mirrors || family == Some(Family::Stretch)),
+        (Verb::LinkStatus, family.is_some()),
         (
             Verb::LinkFollow,
             mirrors && manifest.elections == Elections::Agent,

@@ -40,7 +40,7 @@ pub fn view(
         accounts: ledger.accounts(),
         link: LinkRecord::of(secret).map(|it| it.view),
         sealed: (wanted.manifest.tls.is_some()
-            || wanted.manifest.mirror().is_some()
+            || wanted.manifest.link().is_some()
             || wanted.manifest.accounts.is_some())
         .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
         .flatten(),

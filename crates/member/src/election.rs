@@ -66,7 +66,7 @@ impl Lead {
     /// In a cluster with this role.
     pub fn of(role: Option<LinkRole>) -> Self {
         match role {
-            None | Some(LinkRole::Writer | LinkRole::Unlinked) => Self::Writing,
+            None | Some(LinkRole::Writer | LinkRole::Guest | LinkRole::Unlinked) => Self::Writing,
             Some(LinkRole::Mirror) => Self::Mirroring,
             Some(LinkRole::Fenced | LinkRole::Seeding) => Self::Fenced,
         }

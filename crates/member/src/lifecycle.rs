@@ -91,6 +91,8 @@ pub struct Facts<'a> {
     pub needs_copy: bool,
     /// Whether a link wants the data replaced, with the engine stopped.
     pub needs_seed: bool,
+    /// Whether a link replaces the data of every member, and none is to start before all are done.
+    pub awaits_seeds: bool,
     /// Engine state that `found` needs; `None` when the image has no such verb.
     pub found_needs: Option<EngineState>,
     /// Whether `found` was done on this volume.
@@ -125,6 +127,7 @@ impl<'a> Facts<'a> {
             can_clone: false,
             needs_copy: false,
             needs_seed: false,
+            awaits_seeds: false,
             found_needs: None,
             found_done: false,
             awaits_promotion: false,
@@ -302,6 +305,9 @@ fn start(facts: &Facts<'_>) -> Step {
     }
     if facts.needs_seed {
         return Step::Seed;
+    }
+    if facts.awaits_seeds {
+        return Step::Rest(None);
     }
     let Some(data) = facts.data else {
         return Step::Prepare;

@@ -64,7 +64,7 @@ pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
 /// new numbers to old decisions.
 pub fn may_follow(new: Option<&LinkView>, held: &LinkView) -> bool {
     let age = |it: &LinkView| (it.serial, it.link.epoch);
-    new.map_or(held.link.role.takes_writes(), |new| age(new) >= age(held))
+    new.map_or(held.link.role.stands_alone(), |new| age(new) >= age(held))
 }
 
 /// Compares a view with the one held and the highest epoch seen.

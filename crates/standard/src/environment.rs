@@ -179,7 +179,7 @@ pub fn settings(request: &Request) -> String {
 
 fn link_of(all: &mut Vec<(String, String)>, link: Option<&Link>) {
     let link = serde_json::json!(link);
-    for field in ["id", "role", "epoch", "serves", "token"] {
+    for field in ["id", "family", "role", "epoch", "serves", "token"] {
         all.push((
             format!("DB_LINK_{}", upper_snake(field)),
             param(&link[field]).unwrap_or_default(),

@@ -29,6 +29,8 @@ pub const METRICS_PORT: u16 = AGENT_PORT + 1;
 pub const DOOR_PORT: u16 = AGENT_PORT + 2;
 /// TCP port on the loopback network from which the agent carries connections to that peer.
 pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
+/// The last of those that follow it, for a link's `otherPorts`.
+pub const LAST_TUNNEL_PORT: u16 = TUNNEL_PORT + 3;
 
 /// Environment variables that the pod template gives the agent; everything else comes with the
 /// cluster view.

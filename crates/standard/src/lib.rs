@@ -33,7 +33,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.10";
+pub const STANDARD: &str = "0.11";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

@@ -1,4 +1,4 @@
-//! Links between clusters: what an image offers, is told, and answers (SPEC §5.12).
+//! Links between clusters: what an image offers, is told, and answers (SPEC §5.12, §5.13).
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ pub enum Family {
     /// One takes writes, the other has a copy.
     #[default]
     Mirror,
-    /// One cluster with members at both sites.
+    /// One cluster with members at both sites; those of the target have no vote.
     Stretch,
-    /// They know of each other, and copy no data.
+    /// Two clusters that pass each other what their clients write.
     Peer,
 }
 
@@ -37,19 +37,41 @@ pub enum Family {
 pub struct Links {
     /// How it mirrors; absent where it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub mirror: Option<Mirror>,
+    pub mirror: Option<Mechanism>,
+    /// How its members become guests of another cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stretch: Option<Mechanism>,
+    /// How two of its clusters pass each other what is written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<Mechanism>,
     /// What people can do in the place of a family that it lacks.
     pub instead: BTreeMap<Family, String>,
 }
 
-/// How a type mirrors.
+impl Links {
+    /// The families that it names; a valid manifest has at most one.
+    pub fn offered(&self) -> impl Iterator<Item = (Family, &Mechanism)> {
+        [
+            (Family::Mirror, &self.mirror),
+            (Family::Stretch, &self.stretch),
+            (Family::Peer, &self.peer),
+        ]
+        .into_iter()
+        .filter_map(|(family, it)| Some((family, it.as_ref()?)))
+    }
+}
+
+/// How a type makes a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Mirror {
+pub struct Mechanism {
     /// The engine's word for it.
     pub mechanism: String,
     /// Port at 127.0.0.1 to which the peer's connections are passed.
     pub port: u16,
+    /// Up to three more, to which the tunnel's next ports lead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_ports: Vec<u16>,
     /// What `lag` counts.
     pub lag_unit: String,
     /// The component that copies, where the engine does not.
@@ -61,6 +83,16 @@ pub struct Mirror {
     /// Whether both must have versions of one line.
     #[serde(default)]
     pub same_line: bool,
+    /// What replaces entries of `binding.extra` in a cluster that is or was a guest; `{link}` is that link's id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub guest_binding: BTreeMap<String, String>,
+}
+
+impl Mechanism {
+    /// The engine's ports, in the order of the tunnel's.
+    pub fn ports(&self) -> Vec<u16> {
+        [&[self.port][..], &self.other_ports].concat()
+    }
 }
 
 /// What a cluster is in its link.
@@ -75,6 +107,8 @@ pub enum LinkRole {
     Seeding,
     /// Its data comes from the peer.
     Mirror,
+    /// Its members are a part of the peer's cluster, and clients write.
+    Guest,
     /// The link is over, and clients write.
     Unlinked,
 }
@@ -82,12 +116,12 @@ pub enum LinkRole {
 impl LinkRole {
     /// Whether clients may write.
     pub fn takes_writes(self) -> bool {
-        matches!(self, Self::Writer | Self::Unlinked)
+        self.stands_alone() || self == Self::Guest
     }
 
-    /// Whether the tunnel leads to the peer.
-    pub fn dials(self) -> bool {
-        matches!(self, Self::Seeding | Self::Mirror)
+    /// Whether it would be the same without the link.
+    pub fn stands_alone(self) -> bool {
+        matches!(self, Self::Writer | Self::Unlinked)
     }
 }
 
@@ -96,6 +130,9 @@ impl LinkRole {
 pub struct Link {
     /// Twelve hexadecimal digits.
     pub id: String,
+    /// What it makes of the two.
+    #[serde(default)]
+    pub family: Family,
     /// Number of the decision that it follows; only rises.
     pub epoch: u64,
     /// What this cluster is.
@@ -108,6 +145,21 @@ pub struct Link {
     /// What is mirrored; nothing means all.
     #[serde(default)]
     pub include: Vec<String>,
+}
+
+impl Link {
+    /// Whether a switchover waits for what this cluster answers, and nobody writes meanwhile.
+    pub fn is_awaited(&self) -> bool {
+        self.token.is_some() || self.role == LinkRole::Fenced && self.serves
+    }
+
+    /// Whether the tunnel leads to the peer.
+    pub fn dials(&self) -> bool {
+        match self.family {
+            Family::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
+            Family::Stretch | Family::Peer => self.serves,
+        }
+    }
 }
 
 /// A link as agents are told of it.
@@ -135,8 +187,15 @@ pub struct Seed {
     pub serial: u64,
     /// [`Link::epoch`] then.
     pub epoch: u64,
-    /// The member that does it.
-    pub member: String,
+    /// The member that does it; in a stretch all do.
+    pub member: Option<String>,
+}
+
+impl Seed {
+    /// Whether this member does it.
+    pub fn is_for(&self, member: &str) -> bool {
+        self.member.as_ref().is_none_or(|it| it == member)
+    }
 }
 
 /// Whether data moves.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::binding::{Binding, Told};
 use crate::config::{Apply, TypedSetting};
+use crate::link::{Family, Mechanism};
 use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
-    /// How it mirrors, if it can.
-    pub fn mirror(&self) -> Option<&crate::link::Mirror> {
-        self.links.as_ref()?.mirror.as_ref()
+    /// The link that it offers, if any.
+    pub fn link(&self) -> Option<(Family, &Mechanism)> {
+        self.links.as_ref()?.offered().next()
     }
 
     /// Whether the image is written for this version of the standard or a later minor one, so that

@@ -105,9 +105,60 @@ fn a_mirror_needs_its_standard_a_free_port_its_worker_and_its_directory() {
              secrets: [{{name: app}}, {{name: {secret}}}]\n\
              binding: {{type: acme, port: client, uri: 'acme://{{hosts}}'}}"
         );
-        let errors = manifest(standard, &own).check();
-        let said: Vec<_> = errors.iter().map(ToString::to_string).collect();
-        let fields: Vec<_> = said.iter().filter_map(|it| it.split(':').next()).collect();
-        assert_eq!(fields, field.as_slice(), "{said:?}");
+        assert_eq!(refused(standard, &own), field.as_slice(), "{own}");
     }
+}
+
+#[test]
+fn the_other_families_and_more_ports_need_their_standard() {
+    let how = "mechanism: log, lagUnit: bytes, port: 4000";
+    for (standard, family, more, field) in [
+        (
+            "0.11",
+            "stretch",
+            "otherPorts: [1, 2, 3], guestBinding: {site: 'at-{link}'}",
+            None,
+        ),
+        ("0.10", "peer", "", Some("standard")),
+        ("0.10", "mirror", "otherPorts: [1]", Some("standard")),
+        (
+            "0.11",
+            "peer",
+            "otherPorts: [1, 2, 3, 4]",
+            Some("links.peer.otherPorts"),
+        ),
+        (
+            "0.11",
+            "peer",
+            "otherPorts: [7447]",
+            Some("links.peer.port"),
+        ),
+        (
+            "0.11",
+            "stretch",
+            "guestBinding: {other: x}",
+            Some("links.stretch.guestBinding"),
+        ),
+        (
+            "0.11",
+            "stretch",
+            &format!("}}, peer: {{{how}"),
+            Some("links"),
+        ),
+    ] {
+        let own = format!(
+            "links: {{{family}: {{{how}, {more}}}}}\nsecrets: [{{name: app}}]\n\
+             binding: {{type: acme, port: client, uri: 'acme://{{hosts}}', extra: {{site: home}}}}"
+        );
+        assert_eq!(refused(standard, &own), field.as_slice(), "{own}");
+    }
+}
+
+/// The fields that are complained of.
+fn refused(standard: &str, own: &str) -> Vec<String> {
+    let errors = manifest(standard, own).check();
+    errors
+        .iter()
+        .filter_map(|it| Some(it.to_string().split_once(':')?.0.to_owned()))
+        .collect()
 }

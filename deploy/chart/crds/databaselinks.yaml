@@ -19,7 +19,7 @@ spec:
     - jsonPath: .spec.target.site
       name: Target
       type: string
-    - jsonPath: .status.decision.writer
+    - jsonPath: .status.writer
       name: Writer
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
@@ -34,14 +34,14 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Mirrors a Database to another, mostly at another site; carried out by the hub.
+        description: Replicates a Database to another, mostly at another site; carried out by the hub.
         properties:
           spec:
             description: Two Databases, and which of them takes writes.
             properties:
               family:
                 default: Mirror
-                description: What the link makes of them. No image has another than Mirror yet. Immutable.
+                description: What the link makes of them. Each type has one at most. Immutable.
                 enum:
                 - Mirror
                 - Stretch
@@ -97,7 +97,7 @@ spec:
                 - site
                 type: object
               target:
-                description: An empty one of the same type. Immutable.
+                description: One of the same type; empty, but for a Peer. Immutable.
                 properties:
                   name:
                     description: Its name there.
@@ -128,7 +128,7 @@ spec:
                 type: integer
               writer:
                 default: Source
-                description: Which takes writes. A change is a planned switchover, which loses nothing.
+                description: Which of a Mirror takes writes. A change is a planned switchover, which loses nothing.
                 enum:
                 - Source
                 - Target
@@ -142,6 +142,8 @@ spec:
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.family, source, target and include are immutable. To switch over, set spec.writer
               rule: self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
+            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. To go on without a lost site, delete the other''s LinkHalf'
+              rule: self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)
           status:
             description: What was decided, and what the sites say.
             nullable: true
@@ -214,6 +216,7 @@ spec:
                     - Mirroring
                     - Switching
                     - Forced
+                    - Joined
                     - Ended
                     type: string
                   since:
@@ -289,6 +292,10 @@ spec:
                 format: uint32
                 minimum: 0.0
                 type: integer
+              writer:
+                default: ''
+                description: 'Who is to take writes: Source, Target or Both.'
+                type: string
             type: object
         required:
         - spec

@@ -1352,6 +1352,7 @@ spec:
                     - Fenced
                     - Seeding
                     - Mirror
+                    - Guest
                     - Unlinked
                     type: string
                   seededAt:

@@ -53,6 +53,7 @@ spec:
                     - Mirroring
                     - Switching
                     - Forced
+                    - Joined
                     - Ended
                     type: string
                   since:
@@ -175,6 +176,10 @@ spec:
                 items:
                   type: string
                 type: array
+              available:
+                default: false
+                description: Whether its Database serves clients.
+                type: boolean
               conditions:
                 default: []
                 description: 'Applied: the spec is granted and in force, and all members are ready.'
@@ -298,6 +303,7 @@ spec:
                 - Fenced
                 - Seeding
                 - Mirror
+                - Guest
                 - Unlinked
                 nullable: true
                 type: string

@@ -1,6 +1,6 @@
 //! Two Databases and their link, set up by the steps of docs/links.md.
 //!
-//! The target is at the hub's site, so that it can be forced while the source is cut off.
+//! The hub is never at the source's site, so that the target can be forced while that is cut off.
 
 mod records;
 
@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::open_node_ports;
+use backlot_standard::link::Family;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::database::Database;
-use crate::fleet::Site;
+use crate::fleet::{HUB, Site};
 use crate::kubectl::{Kubectl, wait_for};
 use crate::profile::Profile;
-pub use records::Writes;
+pub use records::{Writes, shell};
 
 /// Longest wait for one step of a link.
 pub const LIMIT: Duration = Duration::from_mins(4);
@@ -45,6 +46,7 @@ impl Side {
 pub struct Link<'a> {
     /// Its name, and that of its Databases and their type.
     pub name: String,
+    hub: &'a Site,
     sites: [&'a Site; 2],
     ends: [Database; 2],
     /// Records from 1 to this one were confirmed by the writer of their time.
@@ -54,13 +56,14 @@ pub struct Link<'a> {
 }
 
 impl<'a> Link<'a> {
-    /// One from another site to the hub's; nothing is created yet.
-    pub fn new(hub: &'a Site, other: &'a Site, profile: &Profile) -> Self {
-        let (name, sites) = (profile.class.clone(), [other, hub]);
+    /// One between the sites of source and target; nothing is created yet.
+    pub fn new(hub: &'a Site, sites: [&'a Site; 2], profile: &Profile) -> Self {
+        let name = profile.class.clone();
         let ends =
-            sites.map(|it| Database::new(&it.kubectl(&format!("mirrored-{name}")), &name, profile));
+            sites.map(|it| Database::new(&it.kubectl(&format!("linked-{name}")), &name, profile));
         Self {
             name,
+            hub,
             sites,
             ends,
             last: Cell::new(0),
@@ -75,7 +78,7 @@ impl<'a> Link<'a> {
 
     /// The site of the hub.
     pub fn hub(&self) -> &'a Site {
-        self.site(Side::Target)
+        self.hub
     }
 
     /// The Database of a side.
@@ -84,15 +87,19 @@ impl<'a> Link<'a> {
     }
 
     /// kubectl at the hub.
-    pub fn kubectl(&self) -> &Kubectl {
-        &self.end(Side::Target).kubectl
+    pub fn kubectl(&self) -> Kubectl {
+        self.hub.kubectl(HUB)
     }
 
     /// Makes what is missing of both Databases, their grants and their applications; the source gets records.
     pub fn furnish(&self, client_image: &str) -> Result<()> {
         let profile = &self.ends[0].profile;
-        // One machine has no room for workers beside whole clusters.
-        let members = profile.worker().map_or(profile.members, |_| profile.shrunk);
+        // One machine has no room for two whole clusters of every type.
+        let members = if profile.is_quick() && profile.worker().is_none() {
+            profile.members
+        } else {
+            profile.shrunk
+        };
         let mut object = self.ends[0].manifest(members);
         object["spec"]["deletionPolicy"] = json!("Delete");
         // An engine may keep a file of its log for every switchover.
@@ -117,18 +124,23 @@ impl<'a> Link<'a> {
         let door =
             json!({"type": "NodePort", "addresses": [open_node_ports(&self.site(side).cluster)?]});
         let spec = json!({"peer": self.address(side.other()), "send": true, "receive": true, "door": door});
-        self.apply(side, "LinkGrant", &spec)
+        self.apply(&self.end(side).kubectl, "LinkGrant", &spec)
     }
 
     /// Creates the link, with these fields beside source and target.
     pub fn create(&self, mut spec: Value) -> Result<()> {
         (spec["source"], spec["target"]) = Side::BOTH.map(|it| self.address(it)).into();
-        self.apply(Side::Target, "DatabaseLink", &spec)
+        self.apply(&self.kubectl(), "DatabaseLink", &spec)
     }
 
     /// Creates it, and waits until records arrive.
     pub fn begin(&self) -> Result<()> {
-        self.create(json!({}))?;
+        let family = self.ends[0].profile.family();
+        // Peers need not pass what was written before.
+        if family == Some(Family::Peer) {
+            self.end(Side::Target).write(1, self.last())?;
+        }
+        self.create(json!({"family": family}))?;
         self.flows_from(Side::Source)
     }
 
@@ -196,8 +208,8 @@ impl<'a> Link<'a> {
         json!({"site": self.site(side).name, "namespace": self.end(side).kubectl.namespace, "name": self.name})
     }
 
-    fn apply(&self, side: Side, kind: &str, spec: &Value) -> Result<()> {
+    fn apply(&self, kubectl: &Kubectl, kind: &str, spec: &Value) -> Result<()> {
         let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": kind, "metadata": {"name": self.name}, "spec": spec});
-        self.end(side).kubectl.apply(&object.to_string()).map(drop)
+        kubectl.apply(&object.to_string()).map(drop)
     }
 }

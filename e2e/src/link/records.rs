@@ -35,6 +35,9 @@ impl Link<'_> {
 
     /// Reads records at a mirror, once.
     pub fn read_mirror(&self, side: Side, from: u32, to: u32) -> Result<()> {
+        if !self.end(side).profile.mirrors() {
+            return self.end(side).verify(from, to);
+        }
         let password = shell(self.end(side.other()), "cat /bindings/db/password")?;
         let client = self.end(side).profile.client()?;
         shell(
@@ -52,11 +55,20 @@ impl Link<'_> {
         })
     }
 
-    /// The same once the link is Ready; and only that side takes writes.
+    /// The same; and a mirror takes no writes, while those of a guest or a peer arrive, too.
+    pub fn carries_from(&self, writer: Side) -> Result<()> {
+        self.arrives_from(writer)?;
+        if self.end(writer).profile.mirrors() {
+            self.writes_alone(writer)
+        } else {
+            self.arrives_from(writer.other())
+        }
+    }
+
+    /// The same once the link is Ready.
     pub fn flows_from(&self, writer: Side) -> Result<()> {
         self.wait_says("Replicating:")?;
-        self.arrives_from(writer)?;
-        self.writes_alone(writer)
+        self.carries_from(writer)
     }
 
     /// Fails unless one and the same write is taken here, and refused at the other side.
@@ -125,7 +137,7 @@ impl Link<'_> {
 }
 
 /// Runs a script in the application's pod.
-fn shell(end: &Database, script: &str) -> Result<String> {
+pub fn shell(end: &Database, script: &str) -> Result<String> {
     end.kubectl
         .run_with(&["exec", "-i", end.client_pod(), "--", "sh", "-s"], script)
 }

@@ -55,7 +55,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
          | Seconds until a forced one serves | Load: records a second | Lag by status: p50, most |\n|---|---|---|---|---|---|---|"
     );
     for profile in &profiles {
-        let link = Link::new(&east, &west, profile);
+        let link = Link::new(&east, [&west, &east], profile);
         link.remove()?;
         link.furnish(&client_image()?)?;
         link.begin()?;
@@ -95,7 +95,7 @@ fn lag(link: &Link<'_>) -> Result<String> {
     while began.elapsed() < LOAD {
         source.write(first + 1, first + BATCH)?;
         records += u64::from(BATCH);
-        let half = link.kubectl().get("linkhalf", &link.name)?;
+        let half = link.end(Target).kubectl.get("linkhalf", &link.name)?;
         lags.push(half.context("no half")?["status"]["lag"].take());
     }
     let spread = |field: &str| {

@@ -57,7 +57,9 @@ pub enum Phase {
     Switching,
     /// The writer was forced. The other is fenced, and keeps what it has.
     Forced,
-    /// The link is deleted. The other stays fenced.
+    /// Both take writes, as a Stretch or as Peers.
+    Joined,
+    /// The link is deleted. A mirror or a guest is fenced.
     Ended,
 }
 

@@ -69,6 +69,17 @@ pub struct LinkHalfSpec {
     pub token: Option<String>,
 }
 
+impl LinkHalfSpec {
+    /// Whether this end is to begin empty, and get the peer's data.
+    pub fn is_seeded(&self) -> bool {
+        match self.family {
+            Family::Mirror => self.side != self.decision.writer,
+            Family::Stretch => self.side == Side::Target,
+            Family::Peer => false,
+        }
+    }
+}
+
 /// What the site sees.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -84,6 +95,8 @@ pub struct LinkHalfStatus {
     pub addresses: Vec<String>,
     /// Whether its grant lets it send and receive.
     pub reversible: bool,
+    /// Whether its Database serves clients.
+    pub available: bool,
     /// Whether it has the link's data as of some moment, and so may be forced to write.
     pub whole: bool,
     /// Whether it holds log that its archive lacks; as a mirror it would drop that.

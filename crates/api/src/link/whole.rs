@@ -19,14 +19,10 @@ use crate::address::Address;
     shortname = "dblink",
     status = "DatabaseLinkStatus",
     derive = "PartialEq",
-    doc = "Mirrors a Database to another, mostly at another site; carried out by the hub.",
+    doc = "Replicates a Database to another, mostly at another site; carried out by the hub.",
     printcolumn(name = "Source", type_ = "string", json_path = ".spec.source.site"),
     printcolumn(name = "Target", type_ = "string", json_path = ".spec.target.site"),
-    printcolumn(
-        name = "Writer",
-        type_ = "string",
-        json_path = ".status.decision.writer"
-    ),
+    printcolumn(name = "Writer", type_ = "string", json_path = ".status.writer"),
     printcolumn(
         name = "Ready",
         type_ = "string",
@@ -43,21 +39,23 @@ use crate::address::Address;
 #[x_kube(
     validation = Rule::new("self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name").message("spec.target: name another Database than spec.source"),
     validation = Rule::new("self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
-        .message("spec.family, source, target and include are immutable. To switch over, set spec.writer")
+        .message("spec.family, source, target and include are immutable. To switch over, set spec.writer"),
+    validation = Rule::new("self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)")
+        .message("spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. To go on without a lost site, delete the other's LinkHalf")
 )]
 pub struct DatabaseLinkSpec {
-    /// What the link makes of them. No image has another than Mirror yet. Immutable.
+    /// What the link makes of them. Each type has one at most. Immutable.
     #[serde(default)]
     pub family: Family,
     /// The Database that has the data. Immutable.
     pub source: Address,
-    /// An empty one of the same type. Immutable.
+    /// One of the same type; empty, but for a Peer. Immutable.
     pub target: Address,
     /// What is mirrored, where the type can choose: names, or beginnings with *. All when empty. Immutable.
     #[serde(default)]
     #[schemars(schema_with = "crate::schema::patterns")]
     pub include: Vec<String>,
-    /// Which takes writes. A change is a planned switchover, which loses nothing.
+    /// Which of a Mirror takes writes. A change is a planned switchover, which loses nothing.
     #[serde(default)]
     pub writer: Side,
     /// A switchover waits while the mirror is further behind.
@@ -102,6 +100,8 @@ pub struct DatabaseLinkStatus {
     pub observed_generation: Option<i64>,
     /// In one line.
     pub summary: String,
+    /// Who is to take writes: Source, Target or Both.
+    pub writer: String,
     /// The newest decision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,

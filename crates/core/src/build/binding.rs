@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{Kind, Object, meta};
 use crate::build::secret::password_key;
 use crate::keyring::Keyring;
+use crate::link_record::LinkRecord;
 use crate::names;
 use crate::snapshot::entry;
 use crate::wanted::{Wanted, WantedTls};
@@ -128,7 +129,14 @@ pub(crate) fn binding_entries(
     secret: &Secret,
 ) -> Option<BTreeMap<String, ByteString>> {
     let is_encrypted = wanted.tls.as_ref().is_some_and(WantedTls::is_bound);
-    let binding = &wanted.manifest.binding_with(is_encrypted);
+    let mut binding = wanted.manifest.binding_with(is_encrypted);
+    let guest_of = LinkRecord::of(Some(secret)).and_then(|it| it.guest_of);
+    if let Some((id, (_, link))) = guest_of.zip(wanted.manifest.link()) {
+        let own = link.guest_binding.iter();
+        binding
+            .extra
+            .extend(own.map(|(key, it)| (key.clone(), it.replace("{link}", &id))));
+    }
     let list = |one: &dyn Fn(&str, u16) -> String| {
         let all: Vec<_> = addresses
             .members
@@ -157,7 +165,7 @@ pub(crate) fn binding_entries(
         });
         values.push(("members", members));
     }
-    let mut entries = entries(binding, &values);
+    let mut entries = entries(&binding, &values);
     if is_encrypted {
         let roots = Keyring::of(Some(secret))?.roots();
         entries.insert(AUTHORITIES.to_owned(), ByteString(roots.into_bytes()));

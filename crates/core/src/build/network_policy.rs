@@ -34,7 +34,7 @@ pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
         .chain(
             wanted
                 .manifest
-                .mirror()
+                .link()
                 .map(|_| json!({"port": DOOR_PORT, "protocol": "TCP"})),
         )
         .collect();

@@ -127,6 +127,7 @@ fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
 fn is_ungranted_door(snapshot: &Snapshot, live: &Service) -> bool {
     live.name_any() == names::door(&snapshot.database.name_any())
         && live.metadata.deletion_timestamp.is_none()
+        && !LinkRecord::is_unreadable(snapshot)
         && LinkRecord::within(snapshot).is_none_or(|it| it.door.is_none())
 }
 

@@ -15,6 +15,9 @@ use crate::gates;
 use crate::snapshot::{Snapshot, entry};
 pub(crate) use keys::Keys;
 
+/// How much the serial rises when a cluster joins: members then refuse a record of before, and the end of that, too.
+pub(crate) const JOINED: u64 = 2;
+
 /// The last link of a cluster. It stays when that is over: a member that was away must hear so.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +33,8 @@ pub struct LinkRecord {
     pub(crate) is_whole: bool,
     pub(crate) is_copy: bool,
     pub(crate) seeded_at: Option<Time>,
+    /// Id of the last link, this or an earlier one, in which it became a guest.
+    pub(crate) guest_of: Option<String>,
     /// Absent when the link is over.
     pub(crate) keys: Option<Keys>,
 }
@@ -47,10 +52,22 @@ impl LinkRecord {
         Self::of(snapshot.objects.secret.as_deref())
     }
 
+    /// Whether the cluster's Secret has one that cannot be read. That is not taken for none.
+    pub(crate) fn is_unreadable(snapshot: &Snapshot) -> bool {
+        let secret = snapshot.objects.secret.as_deref();
+        secret.is_some_and(|it| entry(it, Self::ENTRY).is_some()) && Self::of(secret).is_none()
+    }
+
+    /// What follows it when the link ends here.
+    pub(crate) fn ended(&self) -> Self {
+        Self::new(&self.half, self.view.serial + 1, None)
+    }
+
     /// One that changes nothing yet; without keys, one that is over.
     pub(crate) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
             id: gates::hash(&json!(half.link_uid)),
+            family: half.family,
             epoch: half.decision.epoch,
             role: if keys.is_some() {
                 LinkRole::Writer
@@ -72,6 +89,7 @@ impl LinkRecord {
             is_whole: false,
             is_copy: false,
             seeded_at: None,
+            guest_of: None,
             keys,
         }
     }

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::similar_names, reason = "each side has a site")]
 
+mod joint;
 mod orders;
 mod people;
 mod world;

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::link::{LinkHalf, Phase, Side};
+use backlot_api::link::{Family, LinkHalf, Phase, Side};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -24,7 +25,31 @@ struct Run {
     is_forced: bool,
 }
 
+fn seeds() -> u64 {
+    std::env::var("LINK_SEEDS").map_or(120, |it| it.parse().unwrap())
+}
+
 impl Run {
+    fn new(seed: u64, world: World) -> Self {
+        Self {
+            seed,
+            random: StdRng::seed_from_u64(seed),
+            past: vec![world.clone()],
+            world,
+            under_way: vec![],
+            acknowledged: 1,
+            is_forced: false,
+        }
+    }
+
+    fn is_mirror(&self) -> bool {
+        self.world.link.spec.family == Family::Mirror
+    }
+
+    fn delete_link(&mut self) {
+        self.world.link.metadata.deletion_timestamp = Some(Time(self.world.now));
+    }
+
     fn earlier(&mut self) -> World {
         self.past[self.random.random_range(0..self.past.len())].clone()
     }
@@ -61,7 +86,7 @@ impl Run {
         }
         let has_two = self.world.sites[1].was_seeded() && self.world.writable() == [true; 2];
         assert!(
-            self.is_forced || !has_two,
+            self.is_forced || !has_two || !self.is_mirror(),
             "seed {}: both take writes",
             self.seed
         );
@@ -87,7 +112,7 @@ impl Run {
         if (side == 0 || self.world.sites[1].was_seeded()) && self.world.write(side) {
             let data = &self.world.sites[side].data;
             assert!(
-                self.is_forced || data.contains(&self.acknowledged),
+                self.is_forced || !self.is_mirror() || data.contains(&self.acknowledged),
                 "seed {}: a write is lost",
                 self.seed
             );
@@ -98,7 +123,7 @@ impl Run {
     fn trouble(&mut self, side: usize) {
         let has_begun = self.world.phase().is_some_and(|it| it != Phase::Proposed);
         match (self.random.random_range(0..24), self.seed % 4) {
-            (0..4, _) if has_begun => self.world.ask_for(Side::BOTH[side]),
+            (0..4, _) if has_begun && self.is_mirror() => self.world.ask_for(Side::BOTH[side]),
             (4, _) => self.world.wait(70),
             (5, _) => self.world.sites[side].is_away = true,
             (6, _) => self.world.sites[side].grant = None,
@@ -170,19 +195,9 @@ impl Run {
 
 #[test]
 fn no_order_leaves_both_writable_without_consent_or_none_for_ever() {
-    let seeds = std::env::var("LINK_SEEDS").map_or(120, |it| it.parse().unwrap());
     let mut steps = BTreeMap::<String, u64>::new();
-    for seed in 0..seeds {
-        let world = World::new();
-        let mut run = Run {
-            seed,
-            random: StdRng::seed_from_u64(seed),
-            past: vec![world.clone()],
-            world,
-            under_way: vec![],
-            acknowledged: 1,
-            is_forced: false,
-        };
+    for seed in 0..seeds() {
+        let mut run = Run::new(seed, World::new());
         let decision = |run: &Run| run.world.link.status.as_ref()?.decision.clone();
         for _ in 0..EVENTS {
             let before = decision(&run);
@@ -211,5 +226,84 @@ fn no_order_leaves_both_writable_without_consent_or_none_for_ever() {
         "Forced to Seeding",
     ] {
         assert!(steps.contains_key(step), "no run went from {step}");
+    }
+}
+
+#[test]
+fn no_deletion_of_a_link_makes_two_writers_or_loses_a_write() {
+    let mut amid_switchovers = 0;
+    // Those in which the hub keeps its memory, and nobody forces.
+    for seed in (0..seeds()).filter(|it| it % 4 < 2) {
+        let mut run = Run::new(seed, World::linked());
+        run.world.ask_for(Side::Target);
+        (0..run.random.random_range(0..400)).for_each(|_| run.event());
+        amid_switchovers += u32::from(run.world.phase() == Some(Phase::Switching));
+        run.delete_link();
+        let lost = run
+            .world
+            .sites
+            .get_mut(run.random.random_range(0..4))
+            .and_then(|it| it.half.take());
+        (0..EVENTS / 10).for_each(|_| run.event());
+        // Its operator makes it again.
+        if let Some(half) = lost {
+            run.world.sites[half.spec.side.index()]
+                .half
+                .get_or_insert(LinkHalf {
+                    status: None,
+                    ..half
+                });
+        }
+        (0..EVENTS / 10).for_each(|_| run.event());
+        (0..2).for_each(|side| run.mend(side));
+        run.world.settle();
+        (0..2).for_each(|side| run.write(side));
+        assert!(
+            run.world.round() && run.world.writable() != [true; 2],
+            "seed {seed}"
+        );
+    }
+    assert!(amid_switchovers > 0);
+}
+
+#[test]
+fn where_both_write_no_order_stops_the_source_or_discards_a_record() {
+    for seed in 0..seeds() {
+        let family = if seed % 5 == 0 {
+            Family::Peer
+        } else {
+            Family::Stretch
+        };
+        let mut run = Run::new(seed, World::of(family));
+        // In some runs a client writes to the target, maybe too early.
+        let early = run.random.random_range(0..EVENTS / 2);
+        for event in 0..EVENTS / 3 {
+            run.event();
+            if event == early {
+                run.world.write(1);
+            }
+            assert!(run.world.sites[0].is_writable(), "seed {seed}");
+        }
+        (0..2).for_each(|side| run.mend(side));
+        (run.world.link.spec.force, run.world.link.spec.reseed) = (None, None);
+        let (reason, is_guest) = (run.world.settle(), run.world.sites[1].was_seeded());
+        let [source, target] = &run.world.sites;
+        let expected = if is_guest || family == Family::Peer {
+            ("Replicating", true)
+        } else {
+            ("NotEmpty", false)
+        };
+        assert_eq!(
+            ((&*reason, source.data == target.data), run.world.writable()),
+            (expected, [true; 2]),
+            "seed {seed}"
+        );
+        run.delete_link();
+        run.world.settle();
+        assert_eq!(
+            (run.world.round(), run.world.writable()),
+            (true, [true, !is_guest]),
+            "seed {seed}"
+        );
     }
 }

@@ -176,3 +176,65 @@ fn a_switchover_that_was_given_up_does_not_hide_that_data_stands_still() {
     world.wait(61);
     settles(&mut world, "NotGranted", EAST);
 }
+
+#[test]
+fn loss_is_not_offered_while_the_writer_serves_without_one_member() {
+    let mut world = World::linked();
+    world.sites[0].end.members[1].is_ready = false;
+    world.settle();
+    world.ask_for(Side::Target);
+    world.wait(40);
+    for is_available in [true, false] {
+        world.sites[0].end.is_available = is_available;
+        settles(&mut world, "MembersNotReady", EAST);
+        assert_eq!(
+            world
+                .link
+                .status
+                .as_ref()
+                .unwrap()
+                .summary
+                .contains("spec.force"),
+            !is_available
+        );
+    }
+}
+
+#[test]
+fn a_half_that_is_missing_when_the_link_ends_makes_no_writer() {
+    let mut world = switching();
+    let half = world.sites[1].half.take();
+    world.link.metadata.deletion_timestamp = Some(Time(world.now));
+    world.round();
+    world.sites[1].half = half;
+    settles(&mut world, "LinkEnded", [false; 2]);
+    assert!(world.round());
+    delete_half(&mut world, 0);
+    settles(&mut world, "LinkEnded", EAST);
+}
+
+#[test]
+fn the_end_of_a_link_adds_no_writer_to_one_that_was_released_before_the_new_one_heard() {
+    let mut world = switching();
+    world.round();
+    without_hub(&mut world);
+    world.decide(&world.sites.each_ref().map(Site::observed));
+    delete_half(&mut world, 0);
+    without_hub(&mut world);
+    world.link.metadata.deletion_timestamp = Some(Time(world.now));
+    settles(&mut world, "LinkEnded", EAST);
+    assert!(world.round());
+}
+
+#[test]
+fn a_record_that_cannot_be_read_is_not_taken_for_none() {
+    let mut world = World::linked();
+    let record = world.sites[1].end.record.take();
+    world.sites[1].end.is_record_unreadable = true;
+    settles(&mut world, "SecretUnreadable", EAST);
+    (
+        world.sites[1].end.record,
+        world.sites[1].end.is_record_unreadable,
+    ) = (record, false);
+    settles(&mut world, "Replicating", EAST);
+}

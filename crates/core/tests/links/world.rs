@@ -1,6 +1,8 @@
 //! A hub and two sites around the real decisions. Every read, write and message is an event of its own.
 
-use backlot_api::link::{DatabaseLink, Flow, LinkGrantSpec, LinkHalf, LinkRole, Phase, Side};
+use backlot_api::link::{
+    DatabaseLink, Family, Flow, LinkGrantSpec, LinkHalf, LinkRole, Phase, Side,
+};
 use backlot_core::link::hub;
 use backlot_core::link::site::{self, End, Facts, Member, Step};
 use backlot_core::snapshot::Observed;
@@ -59,6 +61,7 @@ impl Site {
             engine: "acme".to_owned(),
             links: from_value(links).unwrap(),
             elects: true,
+            is_available: true,
             addresses: vec![format!("door-{side}:7445")],
             members: (0..MEMBERS).map(member).collect(),
             ..End::default()
@@ -109,6 +112,17 @@ impl World {
             numbers: 0,
         };
         world.write(0);
+        world
+    }
+
+    /// Of a type that has this family.
+    pub fn of(family: Family) -> Self {
+        let mut world = Self::new();
+        world.link.spec.family = family;
+        for site in &mut world.sites {
+            let links = json!({format!("{family:?}").to_lowercase(): site.end.links.mirror});
+            site.end.links = from_value(links).unwrap();
+        }
         world
     }
 
@@ -225,8 +239,7 @@ impl World {
                     .get(1)
                     .is_some_and(|key| it.trusted.contains(key))
         };
-        (own.link.role.dials() && peer.views.iter().flatten().any(lets_in))
-            .then(|| peer.data.clone())
+        (own.link.dials() && peer.views.iter().flatten().any(lets_in)).then(|| peer.data.clone())
     }
 
     /// A member copies what it may.
@@ -234,19 +247,37 @@ impl World {
         let Some(view) = self.sites[side].views[member].clone() else {
             return;
         };
+        if view.link.family != Family::Mirror {
+            return self.exchange(side, member, view);
+        }
         let Some(theirs) = self.peers_data(side, &view).filter(|_| self.flows) else {
             return;
         };
         let site = &mut self.sites[side];
         let seed = view
             .seed
-            .filter(|it| it.member == site.end.members[member].name);
+            .filter(|it| it.is_for(&site.end.members[member].name));
         if view.link.role == LinkRole::Seeding && seed.is_some() && seed != site.seeded[member] {
             (site.data, site.seeded[member]) = (theirs, seed);
         } else if view.link.role == LinkRole::Mirror && theirs.starts_with(&site.data) {
             site.data
                 .extend(theirs.iter().skip(site.data.len()).take(8));
         }
+    }
+
+    /// The same where both write.
+    fn exchange(&mut self, side: usize, member: usize, view: LinkView) {
+        let (theirs, site) = (
+            self.peers_data(side, &view).filter(|_| self.flows),
+            &mut self.sites[side],
+        );
+        if view.link.role == LinkRole::Seeding && view.seed != site.seeded[member] {
+            assert!(site.data.is_empty(), "a seed discards {:?}", site.data);
+            site.seeded[member] = view.seed;
+        }
+        site.data.extend(theirs.unwrap_or_default());
+        site.data.sort_unstable();
+        site.data.dedup();
     }
 
     /// The operator hears a member.
@@ -256,6 +287,13 @@ impl World {
             let theirs = self.peers_data(side, view);
             let flow = match &theirs {
                 None => Flow::Connecting,
+                Some(_) if view.link.family != Family::Mirror => {
+                    if self.flows {
+                        Flow::Replicating
+                    } else {
+                        Flow::Stalled
+                    }
+                }
                 Some(theirs) if theirs.starts_with(&site.data) => Flow::Replicating,
                 Some(_) => Flow::Diverged,
             };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use backlot_api::link::{LinkGrant, LinkHalf, LinkRole};
+use backlot_api::link::{Family, LinkGrant, LinkHalf, LinkRole};
 use backlot_core::link::hub::new_half;
 use backlot_core::link_record::LinkRecord;
 use backlot_core::names;
@@ -14,17 +14,18 @@ use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
 use backlot_testkit::fault::{Fault, When};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Secret, Service};
 use serde_json::{Value, json};
 
 use crate::world::{NAME, NAMESPACE, World, database, fill, from};
 
 struct Site {
     world: World,
+    family: Family,
     knows_grants: bool,
     /// Every public key that the present link has had.
     keys: BTreeSet<String>,
-    /// Whether neither record nor member may let clients write.
+    /// Whether neither record nor member may leave the link.
     is_held: bool,
 }
 
@@ -33,11 +34,19 @@ fn decision(epoch: u64, phase: &str) -> Value {
 }
 
 impl Site {
-    async fn new() -> Self {
+    async fn new(family: Family) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
-        image.manifest.standard = from(json!("0.10"));
-        image.manifest.links =
-            from(json!({"mirror": {"mechanism": "log", "port": 4000, "lagUnit": "bytes"}}));
+        image.manifest.standard = from(json!("0.11"));
+        let mut how = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
+        image
+            .manifest
+            .binding
+            .extra
+            .insert("site".into(), "home".into());
+        if family == Family::Stretch {
+            how["guestBinding"] = json!({"site": "at-{link}"});
+        }
+        image.manifest.links = from(json!({format!("{family:?}").to_lowercase(): how}));
         image
             .verbs
             .extend([Verb::LinkApply, Verb::LinkSeed, Verb::LinkStatus]);
@@ -50,6 +59,7 @@ impl Site {
         world.must_be_ready();
         Self {
             world,
+            family,
             knows_grants: true,
             keys: BTreeSet::new(),
             is_held: false,
@@ -127,7 +137,7 @@ impl Site {
         self.keys
             .extend(json!(record)["keys"]["public"].as_str().map(str::to_owned));
         if self.is_held {
-            assert!(!record.unwrap().role().takes_writes() && !self.role().takes_writes());
+            assert!(!record.unwrap().role().stands_alone() && !self.role().stands_alone());
         }
     }
 
@@ -145,7 +155,7 @@ impl Site {
         );
     }
 
-    async fn become_mirror(&mut self) {
+    async fn join(&mut self) {
         let server = &self.world.server;
         let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
         let spec =
@@ -155,27 +165,32 @@ impl Site {
                 json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": spec}),
             ))
             .unwrap();
-        let spec = json!({"link": "it", "linkUid": server.revision().to_string(), "family": "Mirror", "side": "Target",
+        let spec = json!({"link": "it", "linkUid": server.revision().to_string(), "family": self.family, "side": "Target",
             "peer": peer, "decision": decision(1, "Proposed")});
         server
             .create(&new_half(NAMESPACE, NAME, from(spec)))
             .unwrap();
         self.until("fit", |it| it.says("it is empty")).await;
         assert_eq!((self.role(), self.has_door()), (LinkRole::Writer, true));
+        let (phase, role) = match self.family {
+            Family::Mirror => ("Seeding", LinkRole::Mirror),
+            _ => ("Joined", LinkRole::Guest),
+        };
         self.edit_half(|it| {
-            it.spec.decision = from(decision(2, "Seeding"));
+            it.spec.decision = from(decision(2, phase));
             it.spec.peer_identity =
                 from(json!({"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")}));
         });
-        self.until("a mirror", |it| it.says("it is Mirror")).await;
-        assert_eq!(self.role(), LinkRole::Mirror);
+        self.until("joined", |it| it.says(&format!("it is {role:?}")))
+            .await;
+        assert_eq!(self.role(), role);
         self.is_held = true;
     }
 
     /// From no link to no link.
     async fn live(&mut self) {
-        self.become_mirror().await;
-        let before = self.half().unwrap();
+        self.join().await;
+        let (before, id) = (self.half().unwrap(), self.record().unwrap().view.link.id);
         self.edit_half(|it| it.metadata.finalizers = None);
         self.delete_half();
         assert_eq!(self.half(), None);
@@ -188,7 +203,11 @@ impl Site {
             .unwrap();
         self.until("closed", |it| it.says("LinkGrant") && !it.has_door())
             .await;
-        assert_eq!(self.role(), LinkRole::Fenced);
+        let (role, site) = match self.family {
+            Family::Mirror => (LinkRole::Fenced, "home".to_owned()),
+            _ => (LinkRole::Guest, format!("at-{id}")),
+        };
+        assert_eq!(self.role(), role);
 
         self.is_held = false;
         self.delete_half();
@@ -200,6 +219,12 @@ impl Site {
             (self.role(), self.world.database().status.unwrap().link),
             (LinkRole::Unlinked, None)
         );
+        let binding: Secret = self
+            .world
+            .server
+            .get(NAMESPACE, &names::binding_secret(NAME))
+            .unwrap();
+        assert_eq!(binding.data.unwrap()["site"].0, site.as_bytes());
         let told = before.status.unwrap().identity.unwrap().public_key;
         assert_eq!(std::mem::take(&mut self.keys), BTreeSet::from([told]));
     }
@@ -207,7 +232,12 @@ impl Site {
 
 /// In each life every third write fails, and in each another is the first.
 async fn survives(fault: Fault) {
-    let mut site = Site::new().await;
+    for family in [Family::Mirror, Family::Stretch] {
+        lives(Site::new(family).await, fault).await;
+    }
+}
+
+async fn lives(mut site: Site, fault: Fault) {
     for first in 1..=3 {
         site.world.restart_operator();
         let (connection, epoch) = (site.world.connection.clone(), site.world.epoch);
@@ -237,8 +267,8 @@ async fn a_link_survives_a_conflict_at_every_write() {
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
-    let mut site = Site::new().await;
-    site.become_mirror().await;
+    let mut site = Site::new(Family::Mirror).await;
+    site.join().await;
     site.world.restart_operator();
     site.knows_grants = false;
     for _ in 0..4 {
@@ -248,4 +278,32 @@ async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
     fill(&site.world.operator.caches.link_grants, &[]);
     site.until("fenced", |it| it.role() == LinkRole::Fenced)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_cannot_be_read_closes_no_door() {
+    let mut site = Site::new(Family::Mirror).await;
+    site.join().await;
+    site.is_held = false;
+    let spoil = |it: &mut Secret| {
+        it.data
+            .as_mut()
+            .unwrap()
+            .get_mut(LinkRecord::ENTRY)
+            .unwrap()
+            .0
+            .truncate(9);
+    };
+    site.world
+        .server
+        .edit(NAMESPACE, "orders-cluster", spoil)
+        .unwrap();
+    for _ in 0..4 {
+        site.step().await;
+    }
+    assert_eq!(
+        site.half().unwrap().status.unwrap().conditions[0].reason,
+        "SecretUnreadable"
+    );
+    assert_eq!((site.role(), site.has_door()), (LinkRole::Mirror, true));
 }

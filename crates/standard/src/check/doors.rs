@@ -2,8 +2,10 @@
 
 use super::Errors;
 use crate::binding::Told;
-use crate::layout::{AGENT_PORT, TUNNEL_PORT};
-use crate::manifest::{Manifest, PortPurpose};
+use crate::layout::{AGENT_PORT, LAST_TUNNEL_PORT, TUNNEL_PORT};
+use crate::link::{Family, Links};
+use crate::manifest::{Elections, Manifest, PortPurpose};
+use crate::verb::{EngineState, Verb};
 
 impl Manifest {
     pub(super) fn check_doors(&self, errors: &mut Errors) {
@@ -71,23 +73,51 @@ impl Manifest {
     }
 
     fn check_links(&self, errors: &mut Errors) {
-        let Some(mirror) = self.mirror() else { return };
-        if !self.is_written_for("0.10") {
-            errors.add("standard", "must be 0.10 or later for `links.mirror`");
-        }
-        let mut ports = self.ports.iter().map(|it| it.port).chain([mirror.port]);
-        if mirror.port == 0 || ports.any(|it| (AGENT_PORT..=TUNNEL_PORT).contains(&it)) {
+        let Some((family, link)) = self.link() else {
+            return;
+        };
+        let at = format!("links.{family:?}").to_lowercase();
+        let is_plain = family == Family::Mirror && link.other_ports.is_empty();
+        let standard = if is_plain { "0.10" } else { "0.11" };
+        if !self.is_written_for(standard) {
             errors.add(
-                "links.mirror.port",
-                "neither it nor any of `ports` may be 0, or 7443 to 7446",
+                "standard",
+                format!("must be {standard} or later for this `{at}`"),
             );
         }
-        if mirror
+        if self.links.iter().flat_map(Links::offered).count() > 1 {
+            errors.add("links", "name only one of mirror, stretch and peer");
+        }
+        if family != Family::Mirror && self.elections == Elections::Agent {
+            errors.add(&at, "with `elections: agent` there is only `links.mirror`");
+        }
+        let last = (TUNNEL_PORT..=LAST_TUNNEL_PORT).nth(link.other_ports.len());
+        let mut ports = self.ports.iter().map(|it| it.port).chain(link.ports());
+        match last {
+            None => errors.add(format!("{at}.otherPorts"), "must be three at most"),
+            Some(last) if ports.any(|it| it == 0 || (AGENT_PORT..=last).contains(&it)) => errors
+                .add(
+                    format!("{at}.port"),
+                    format!("neither it nor any other port may be 0, or {AGENT_PORT} to {last}"),
+                ),
+            Some(_) => {}
+        }
+        if link
             .worker
             .as_ref()
             .is_some_and(|it| self.component(it).is_none())
         {
-            errors.add("links.mirror.worker", "names no component");
+            errors.add(format!("{at}.worker"), "names no component");
+        }
+        let is_replaced = |key| family == Family::Stretch && self.binding.extra.contains_key(key);
+        if !link.guest_binding.keys().all(is_replaced) {
+            errors.add(
+                format!("{at}.guestBinding"),
+                "is for a stretch, and for keys that `binding.extra` has",
+            );
+        }
+        if family == Family::Stretch && self.rule(Verb::LinkSeed).engine != EngineState::Stopped {
+            errors.add("verbs.link-seed.engine", "must be `stopped` for a stretch");
         }
         if self
             .secrets

@@ -39,7 +39,9 @@ majority() {
 # its former peer knows the password. `render` cannot ask: `link-apply` comes after the start.
 is_copy() {
   [ "${DB_LINK_ROLE-}" != Mirror ] || return 0
-  ! writes && ! serves && [ "$DB_VERB" != render ] || return 1
+  ! writes && ! serves && [ "$DB_VERB" != render ] && has_peers_passwords
+}
+has_peers_passwords() {
   marks=$(sql -c "select count(*) from pg_roles, unnest(rolconfig) it where rolname = 'replication'
     and it like 'backlot.cluster=%' and it <> 'backlot.cluster=$DB_CLUSTER_UID'") || exit 31
   [ "$marks" != 0 ]
@@ -49,6 +51,8 @@ hba() {
   ! serves || echo "host replication $LINK_USER 127.3.0.1/32 scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo 'host all,replication all 127.3.0.1/32 reject'
   [ "$DB_TLS" != Required ] || echo 'hostnossl all,replication all all reject'
+  # Amid a switchover, followers may hear before their leader that they are a mirror.
+  writes || ! serves || echo "host replication $LINK_USER all scram-sha-256"
   ! is_copy || echo "host replication,postgres $LINK_USER all scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo "host all $LINK_USER all reject"
   cat /db/pg_hba.conf

@@ -27,7 +27,7 @@ use crate::pilot::{Pilot, disk, image};
 
 /// How long the answer to an operation waits for its end.
 const QUICK: Duration = Duration::from_secs(2);
-/// Changes within this time are told together.
+/// Changes within this time are told together; sooner while clients wait for the switchover of a link.
 const COALESCE: Duration = Duration::from_millis(200);
 /// A watcher gets a line at least this often.
 const REPEAT: Duration = Duration::from_mins(1);
@@ -121,16 +121,17 @@ fn watch(pilot: &Rc<Pilot>, query: &str) -> Response<Body> {
             tokio::pin!(quiet);
             let due = loop {
                 tokio::select! {
-                    _ = changed.changed() => {
-                        tokio::time::sleep(COALESCE).await;
-                        changed.borrow_and_update();
-                        if known != Some(pilot.publish().revision) {
-                            break false;
-                        }
-                    }
-                    () = lines.closed() => return,
-                    () = &mut quiet => break true,
-                }
+                                    _ = changed.changed() => {
+                                        let is_awaited = pilot.state.borrow().link_view().is_some_and(|it| it.link.is_awaited());
+                tokio::time::sleep(if is_awaited { COALESCE / 10 } else { COALESCE }).await;
+                                        changed.borrow_and_update();
+                                        if known != Some(pilot.publish().revision) {
+                                            break false;
+                                        }
+                                    }
+                                    () = lines.closed() => return,
+                                    () = &mut quiet => break true,
+                                }
             };
             if due {
                 known = None;

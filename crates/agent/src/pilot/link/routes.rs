@@ -18,6 +18,9 @@ const AGAIN: Duration = Duration::from_secs(5);
 
 /// Runs the tunnel from the first view on that needs one.
 pub async fn keep(pilot: Rc<Pilot>) {
+    let Some((_, link)) = pilot.image.as_ref().ok().and_then(|it| it.manifest.link()) else {
+        return;
+    };
     pilot
         .until(|state| state.link_view().is_some_and(|it| !it.trusted.is_empty()))
         .await;
@@ -26,8 +29,12 @@ pub async fn keep(pilot: Rc<Pilot>) {
         watch::Sender::new(None),
     );
     let (mut changed, mut troubled) = (pilot.changed.subscribe(), trouble.subscribe());
-    while let Err(error) = tunnel::start(pilot.settings.listen, routes.subscribe(), trouble.clone())
-    {
+    while let Err(error) = tunnel::start(
+        pilot.settings.listen,
+        link.ports(),
+        routes.subscribe(),
+        trouble.clone(),
+    ) {
         pilot.update(|state| {
             state.link.trouble = Some(format!("the tunnel cannot listen: {error}"));
         });
@@ -72,7 +79,7 @@ fn present(pilot: &Pilot, before: &Routes) -> Option<Routes> {
         view: link.clone(),
         key,
         cluster_uid: view.cluster_uid.clone(),
-        engine_port: manifest.mirror()?.port,
+
         own: own.numeric_id,
         leader: leader.map(|it| it.numeric_id),
         members: bound().map(|it| (it.numeric_id, it.name.clone())).collect(),

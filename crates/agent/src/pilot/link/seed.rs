@@ -1,9 +1,9 @@
-//! Replaces this member's data by what a mirror begins with.
+//! Replaces this member's data by what a mirror or a guest begins with.
 //!
 //! Invariant: a seed is noted as done only when this member is the group's one voter, so that no member with the data of before
 //! leads again.
 
-use backlot_standard::link::{LinkRole, Seed};
+use backlot_standard::link::Seed;
 use backlot_standard::request::Reason;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{Lane, Verb};
@@ -16,12 +16,10 @@ impl Pilot {
     /// The seed that this member has yet to do.
     pub fn due_seed(&self) -> Option<Seed> {
         let state = self.state.borrow();
-        let view = state
-            .link_view()
-            .filter(|it| it.link.role == LinkRole::Seeding)?;
-        view.seed
-            .clone()
-            .filter(|it| it.member == self.member.id && state.link.seeded.as_ref() != Some(it))
+        state
+            .seed()
+            .cloned()
+            .filter(|it| it.is_for(&self.member.id) && state.link.seeded.as_ref() != Some(it))
     }
 
     /// Tries it once, as a step before the engine's start.

@@ -94,7 +94,7 @@ async fn tend(
         let output = call(pilot, Verb::LinkStatus, question)
             .await
             .output::<LinkOutput>();
-        let is_switching = link.token.is_some() || link.role == LinkRole::Fenced && link.serves;
+
         let is_well = output
             .as_ref()
             .is_ok_and(|it| it.flow.is_none_or(|it| it == Flow::Replicating));
@@ -104,7 +104,7 @@ async fn tend(
         } else {
             (soon() * 5).min(settled)
         };
-        tokio::time::sleep(if is_switching { soon() } else { usual }).await;
+        tokio::time::sleep(if link.is_awaited() { soon() } else { usual }).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Carries connections of the mirror's engine to the peer's: entrance → TLS → any member's door → that of the wanted member → engine.
+//! Carries connections of an engine to the peer's: entrance → TLS → any member's door → that of the wanted member → engine.
 //! It has a thread of its own, so that a copy at full speed delays no election.
 //!
 //! Invariant: no connection outlasts the role, the grant or the key under which it was let through.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, TUNNEL_PORT};
 use backlot_standard::link::{FROM_PEER, LinkView, TO_LEADER};
-use futures::future::select_ok;
+use futures::future::{join_all, select_ok};
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -31,8 +31,8 @@ const OPENING: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(250);
 /// A connection whose other end is silent for so long is given up.
 const SILENCE: Duration = Duration::from_secs(10);
-/// Connections at once, which bounds the memory that a peer can take from the engine.
-const CONNECTIONS: usize = 128;
+/// Connections at once in each direction, which bounds the memory that a peer can take from the engine. In a stretch each member has some to each.
+const CONNECTIONS: usize = 256;
 /// A record of TLS.
 const BUFFER_BYTES: usize = 16 << 10;
 
@@ -43,7 +43,6 @@ pub(super) struct Routes {
     /// The seed of this end's key.
     pub(super) key: String,
     pub(super) cluster_uid: String,
-    pub(super) engine_port: u16,
     /// Numeric id of this member.
     pub(super) own: u32,
     pub(super) leader: Option<u32>,
@@ -58,6 +57,9 @@ struct Hello {
     cluster: String,
     /// The leader when absent.
     member: Option<u32>,
+    /// Index among the ports that the manifest names.
+    #[serde(default)]
+    port: usize,
     /// Whether another member has passed it on.
     forwarded: bool,
 }
@@ -69,13 +71,16 @@ struct Tunnel {
     routes: watch::Receiver<Routes>,
     /// Why the last connection did not reach the peer.
     trouble: watch::Sender<Option<String>>,
-    room: Semaphore,
+    inward: Semaphore,
+    outward: Semaphore,
     door_port: u16,
+    engine_ports: Vec<u16>,
 }
 
 /// Listens on the ports that follow that of the `api`, for ever.
 pub(super) fn start(
     api: SocketAddr,
+    engine_ports: Vec<u16>,
     routes: watch::Receiver<Routes>,
     trouble: watch::Sender<Option<String>>,
 ) -> io::Result<()> {
@@ -83,7 +88,10 @@ pub(super) fn start(
         [DOOR_PORT, TUNNEL_PORT].map(|it| api.port().wrapping_add(it - AGENT_PORT));
     let door = server::listen((api.ip(), door_port).into())?.into_std()?;
     // One socket for all addresses of the loopback network; `entrance` turns others away.
-    let entrance = server::listen((Ipv4Addr::UNSPECIFIED, tunnel_port).into())?.into_std()?;
+    let entrances = (tunnel_port..=u16::MAX)
+        .take(engine_ports.len())
+        .map(|port| server::listen((Ipv4Addr::UNSPECIFIED, port).into())?.into_std())
+        .collect::<io::Result<Vec<_>>>()?;
     let serve = move || -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -92,15 +100,17 @@ pub(super) fn start(
         let tunnel = Rc::new(Tunnel {
             routes,
             trouble,
-            room: Semaphore::new(CONNECTIONS),
+            inward: Semaphore::new(CONNECTIONS),
+            outward: Semaphore::new(CONNECTIONS),
             door_port,
+            engine_ports,
         });
         tokio::task::LocalSet::new().block_on(&runtime, async {
-            let (door, entrance) = (
-                TcpListener::from_std(door)?,
-                TcpListener::from_std(entrance)?,
-            );
-            tokio::join!(tunnel.door(door), tunnel.entrance(entrance));
+            let (door, mut served) = (TcpListener::from_std(door)?, vec![]);
+            for (port, it) in entrances.into_iter().enumerate() {
+                served.push(tunnel.entrance(TcpListener::from_std(it)?, port));
+            }
+            tokio::join!(tunnel.door(door), join_all(served));
             Ok(())
         })
     };
@@ -108,13 +118,13 @@ pub(super) fn start(
 }
 
 impl Tunnel {
-    async fn entrance(self: &Rc<Self>, listener: TcpListener) {
+    async fn entrance(self: &Rc<Self>, listener: TcpListener, port: usize) {
         loop {
             if let Some((stream, _)) = server::accept(&listener)
                 .await
                 .filter(|(_, from)| from.is_loopback())
             {
-                tokio::task::spawn_local(self.clone().send(stream));
+                tokio::task::spawn_local(self.clone().send(stream, port));
             }
         }
     }
@@ -132,27 +142,31 @@ impl Tunnel {
     }
 
     /// Carries a connection of this member's engine to the peer.
-    async fn send(self: Rc<Self>, engine: TcpStream) -> Option<()> {
+    async fn send(self: Rc<Self>, engine: TcpStream, port: usize) -> Option<()> {
         let member = match engine.local_addr().ok()?.ip() {
             IpAddr::V4(TO_LEADER) => None,
             IpAddr::V4(to) if to.octets().starts_with(&[127, 1]) => Some(to.to_bits() & 0xffff),
             _ => return None,
         };
-        let routes = Some(self.routes.borrow().clone()).filter(|it| it.view.link.role.dials())?;
-        let _one = self.room.try_acquire().ok()?;
+        let routes = Some(self.routes.borrow().clone()).filter(|it| it.view.link.dials())?;
+        let one = self.outward.try_acquire();
         let hello = Hello {
             cluster: routes.view.peer.clone(),
             member,
+            port,
             forwarded: false,
         };
-        let peer = dial_any(&routes, &hello).await;
+        let peer = match one {
+            Ok(_) => dial_any(&routes, &hello).await,
+            Err(_) => Err(Error::other(format!(
+                "all {CONNECTIONS} connections to the peer are in use"
+            ))),
+        };
         let trouble = peer.as_ref().err().map(Error::to_string);
         self.trouble
             .send_if_modified(|known| std::mem::replace(known, trouble) != *known);
-        self.carry(engine, peer.ok()?, &routes, |now| {
-            now.view.link.role.dials()
-        })
-        .await;
+        self.carry(engine, peer.ok()?, &routes, |now| now.view.link.dials())
+            .await;
         Some(())
     }
 
@@ -161,7 +175,7 @@ impl Tunnel {
         let routes = self.routes.borrow().clone();
         let (_, acceptor) = trust::ends(&routes.key, &routes.view.trusted)?;
         let mut peer = timeout(OPENING, acceptor.accept(watched(stream)?)).await??;
-        let _one = self.room.try_acquire().map_err(Error::other)?;
+        let _one = self.inward.try_acquire().map_err(Error::other)?;
         drop(place);
         let hello: Hello = timeout(OPENING, read(&mut peer)).await??;
         let engine = self.reach(&routes, &hello).await;
@@ -192,9 +206,13 @@ impl Tunnel {
         }
         let wanted = hello.member.or(routes.leader);
         if wanted == Some(routes.own) {
+            let port = self
+                .engine_ports
+                .get(hello.port)
+                .ok_or_else(|| Error::other("its image has no such port"))?;
             let socket = TcpSocket::new_v4()?;
             socket.bind((FROM_PEER, 0).into())?;
-            let engine = socket.connect((Ipv4Addr::LOCALHOST, routes.engine_port).into());
+            let engine = socket.connect((Ipv4Addr::LOCALHOST, *port).into());
             return Ok(Box::new(watched(timeout(OPENING, engine).await??)?));
         }
         let name = wanted
@@ -203,8 +221,8 @@ impl Tunnel {
         let name = name.ok_or_else(|| Error::other("it has no leader now, or no such member"))?;
         let onward = Hello {
             cluster: hello.cluster.clone(),
-            member: hello.member,
             forwarded: true,
+            ..*hello
         };
         dial(routes, &format!("{name}:{}", self.door_port), &onward).await
     }
@@ -235,17 +253,16 @@ async fn dial_any(routes: &Routes, hello: &Hello) -> io::Result<Box<dyn Stream>>
     if routes.view.addresses.is_empty() {
         return Err(Error::other("the peer's door has no address yet"));
     }
-    let tries = routes
-        .view
-        .addresses
-        .iter()
-        .zip(0..)
-        .map(|(address, turn)| {
-            Box::pin(async move {
-                sleep(HEAD_START * turn).await;
-                dial(routes, address, hello).await
-            })
-        });
+    // Not all through one door.
+    let mut addresses: Vec<_> = routes.view.addresses.iter().collect();
+    let first = hello.member.unwrap_or_default() as usize % addresses.len();
+    addresses.rotate_left(first);
+    let tries = addresses.into_iter().zip(0..).map(|(address, turn)| {
+        Box::pin(async move {
+            sleep(HEAD_START * turn).await;
+            dial(routes, address, hello).await
+        })
+    });
     Ok(select_ok(tries).await?.0)
 }
 

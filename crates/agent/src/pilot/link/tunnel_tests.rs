@@ -1,6 +1,6 @@
 //! Two tunnels on the loopback network, and a listener for an engine.
 
-use backlot_standard::link::LinkRole;
+use backlot_standard::link::{Family, LinkRole};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -25,7 +25,7 @@ fn rotate(routes: &mut Routes, period: u8) {
     routes.view.trusted = (period - 1..=period + 1).map(public).collect();
 }
 
-fn end(change: impl FnOnce(&mut Routes)) -> End {
+fn end(ports: &[u16], change: impl FnOnce(&mut Routes)) -> End {
     let mut routes = Routes::default();
     rotate(&mut routes, 5);
     change(&mut routes);
@@ -33,12 +33,13 @@ fn end(change: impl FnOnce(&mut Routes)) -> End {
     let starts = |api: &u16| {
         start(
             (Ipv4Addr::LOCALHOST, *api).into(),
+            ports.to_vec(),
             routes.subscribe(),
             trouble.clone(),
         )
         .is_ok()
     };
-    let api = (17_000..18_000).step_by(4).find(starts).unwrap();
+    let api = (17_000..18_000).step_by(8).find(starts).unwrap();
     End {
         routes,
         trouble,
@@ -48,11 +49,11 @@ fn end(change: impl FnOnce(&mut Routes)) -> End {
 
 async fn pair() -> (TcpListener, End, End) {
     let engine = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let writer = end(|it| {
+    let writer = end(&[engine.local_addr().unwrap().port()], |it| {
         (it.cluster_uid, it.own, it.leader) = ("east".to_owned(), 258, Some(258));
-        (it.view.link.serves, it.engine_port) = (true, engine.local_addr().unwrap().port());
+        it.view.link.serves = true;
     });
-    let mirror = end(|it| {
+    let mirror = end(&[1], |it| {
         (it.view.peer, it.view.link.role) = ("east".to_owned(), LinkRole::Mirror);
         it.view.addresses = vec![
             "127.0.0.1:1".to_owned(),
@@ -145,4 +146,26 @@ async fn a_connection_ends_with_grant_key_leader_or_role() {
         );
         assert!(connect(&engine, &mirror, TO_LEADER).await.is_none());
     }
+}
+
+#[tokio::test]
+async fn peers_reach_each_other_at_the_ports_that_are_named_and_at_no_other() {
+    let engine = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let ports = [1, engine.local_addr().unwrap().port(), 1];
+    let mut ends = [2, 3].map(|count| {
+        end(&ports[..count], |it| {
+            (it.view.link.family, it.view.link.serves, it.leader) = (Family::Peer, true, Some(0));
+        })
+    });
+    let doors = [1, 0].map(|it| format!("127.0.0.1:{}", ends[it].api + 2));
+    for (end, door) in ends.iter_mut().zip(doors) {
+        end.routes.send_modify(|it| it.view.addresses = vec![door]);
+        assert!(connect(&engine, end, TO_LEADER).await.is_none());
+        end.api += 1;
+        assert!(connect(&engine, end, TO_LEADER).await.is_some());
+    }
+    ends[1].api += 1;
+    assert!(connect(&engine, &ends[1], TO_LEADER).await.is_none());
+    ends[0].routes.send_modify(|it| it.view.link.serves = false);
+    assert!(connect(&engine, &ends[0], TO_LEADER).await.is_none());
 }

@@ -2,7 +2,7 @@
 
 use backlot_election::Order;
 use backlot_member::election::Lead;
-use backlot_standard::link::{Flow, Link, LinkOutput, LinkReport, LinkView, Seed};
+use backlot_standard::link::{Flow, Link, LinkOutput, LinkReport, LinkRole, LinkView, Seed};
 
 use super::State;
 
@@ -60,6 +60,14 @@ impl State {
         self.view.as_ref()?.view.link.as_ref()
     }
 
+    /// The seed that is under way in the cluster.
+    pub fn seed(&self) -> Option<&Seed> {
+        self.link_view()
+            .filter(|it| it.link.role == LinkRole::Seeding)?
+            .seed
+            .as_ref()
+    }
+
     /// How an elected member is to lead now.
     pub fn lead(&self) -> Lead {
         Lead::of(self.link_view().map(|it| it.link.role))
@@ -98,7 +106,7 @@ impl State {
             .link
             .trouble
             .clone()
-            .filter(|_| is_cut && view.link.role.dials());
+            .filter(|_| is_cut && view.link.dials());
         let blocked = self.blocked.as_ref().map(|it| it.message.clone());
         output.message = trouble.or(output.message).or(blocked);
         let writes = self.role.as_ref().is_some_and(|it| it.value.writable);

@@ -123,6 +123,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     ("DURABILITY", "Quorum"),
     ("TLS", "Disabled"),
     ("LINK_ID", ""),
+    ("LINK_FAMILY", ""),
     ("LINK_ROLE", ""),
     ("LINK_EPOCH", ""),
     ("LINK_SERVES", ""),

@@ -6,8 +6,10 @@
 //!                ├─reseed───┘  └──force───┤
 //!                └─reseed──── Forced ◄────┘
 //! ```
+//!
+//! That is a mirror's. The other families go from `Proposed` to `Joined`, and each site does the rest.
 
-use backlot_api::link::{Decision, LinkRole, Phase, Side};
+use backlot_api::link::{Decision, Family, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -58,7 +60,15 @@ fn advance(scene: &mut Scene<'_>) {
             .saturating_add(FORCED_LEAP - 1);
         return go(scene, spec.writer, Phase::Forced);
     }
-    if scene.ahead().is_some() {
+    if let Some(side) = scene.ahead() {
+        // There is only this one decision to have forgotten, and the other site looks for itself whether it may follow.
+        if let Some(it) = told[side.index()].filter(|it| {
+            spec.family != Family::Mirror
+                && phase == Phase::Proposed
+                && it.decision.phase == Phase::Joined
+        }) {
+            scene.decision = it.decision.clone();
+        }
         // One site's word is not enough: by it that site could have the other's data replaced.
         if let [Some(source), Some(target)] = told
             && source.decision == target.decision
@@ -72,20 +82,18 @@ fn advance(scene: &mut Scene<'_>) {
     let is_wanted = spec.writer == writer;
     match phase {
         Phase::Ended => {}
-        _ if scene.link.metadata.deletion_timestamp.is_some() => {
-            let has_taken_over = phase == Phase::Switching && scene.may_be_released(writer.other());
+        _ if scene.link.metadata.deletion_timestamp.is_some() => go(scene, writer, Phase::Ended),
+        Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
+            let is_mirror = spec.family == Family::Mirror;
             go(
                 scene,
-                if has_taken_over {
-                    writer.other()
+                writer,
+                if is_mirror {
+                    Phase::Seeding
                 } else {
-                    writer
+                    Phase::Joined
                 },
-                Phase::Ended,
             );
-        }
-        Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
-            go(scene, writer, Phase::Seeding);
         }
         Phase::Switching => conclude(scene),
         _ if scene.is_consent(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
@@ -95,7 +103,7 @@ fn advance(scene: &mut Scene<'_>) {
         Phase::Mirroring if !is_wanted && scene.may_switch().is_ok() => {
             go(scene, writer, Phase::Switching);
         }
-        Phase::Proposed | Phase::Seeding | Phase::Mirroring | Phase::Forced => {}
+        Phase::Proposed | Phase::Seeding | Phase::Mirroring | Phase::Forced | Phase::Joined => {}
     }
 }
 
@@ -144,6 +152,7 @@ pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let is_seeded = (status.epoch, status.role) == (Some(newest.epoch), Some(LinkRole::Mirror));
     let is_whole = status.whole && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
+        _ if scene.link.spec.family != Family::Mirror => refuse("it takes writes already"),
         _ if newest.writer != side && !status.reversible => {
             refuse("its LinkGrant needs send and receive")
         }
@@ -159,7 +168,9 @@ pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
 /// Whether the other's data may be replaced: only while the writer's is there to be copied.
 pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let writer = scene.decision.writer;
-    if scene.link.spec.writer != writer || scene.decision.phase == Phase::Proposed {
+    if scene.link.spec.writer != writer
+        || matches!(scene.decision.phase, Phase::Proposed | Phase::Joined)
+    {
         return Err(scene.obstacle(
             writer.other(),
             "ReseedRefused",

@@ -86,24 +86,39 @@ pub fn step(link: &DatabaseLink, halves: &[Observed<LinkHalf>; 2], now: Timestam
     }
 }
 
-/// The half of a side, if it is to be written now.
-fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
-    let (link, decision) = (scene.link, &scene.decision);
-    let present = match &scene.halves[side.index()] {
-        Observed::Absent if decision.phase != Phase::Ended => None,
-        _ => Some(scene.half(side).ok()?),
-    };
-    let knows_writer = |it: &LinkHalf| it.spec.decision.writer == decision.writer;
-    let gains_writes = decision.phase == Phase::Mirroring
-        && decision.writer == side
-        && !present.is_some_and(knows_writer);
-    let other = side.other();
-    let has_let_go = scene.half(other).is_ok_and(knows_writer)
+/// The decision that a side may hear now, which `knows` this one.
+fn told(scene: &Scene<'_>, side: Side, knows: Option<&Decision>) -> Option<Decision> {
+    let (mut decision, other) = (scene.decision.clone(), side.other());
+    let knows_writer = |it: &Decision| it.writer == side;
+    let gains_writes = decision.writer == side && !knows.is_some_and(knows_writer);
+    let regains_writes =
+        decision.writer == side && knows.is_some_and(|it| it.phase == Phase::Switching);
+    let has_let_go = scene
+        .half(other)
+        .is_ok_and(|it| knows_writer(&it.spec.decision))
         && !scene.is_ahead(other)
         && !scene.may_be_released(other);
-    if scene.is_ahead(side) || gains_writes && !has_let_go {
-        return None;
+    match decision.phase {
+        _ if scene.is_ahead(side) => return None,
+        Phase::Ended if knows.is_some_and(|it| it.phase == Phase::Ended) => return None,
+        // The end makes no second writer. In doubt both stay fenced, and a person releases one.
+        Phase::Ended if (gains_writes || regains_writes) && scene.may_be_released(other) => {
+            decision.writer = other;
+        }
+        Phase::Mirroring | Phase::Ended if gains_writes && !has_let_go => return None,
+        _ => {}
     }
+    Some(decision)
+}
+
+/// The half of a side, if it is to be written now.
+fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
+    let link = scene.link;
+    let present = match &scene.halves[side.index()] {
+        Observed::Absent if scene.decision.phase != Phase::Ended => None,
+        _ => Some(scene.half(side).ok()?),
+    };
+    let decision = told(scene, side, present.map(|it| &it.spec.decision))?;
     // What a site says must not keep the other from being told a decision.
     let is_fit = |all: &&Vec<String>| {
         (1..=ADDRESSES).contains(&all.len()) && all.iter().all(|it| it.len() <= 260)
@@ -126,7 +141,7 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
             .or(present.map(|it| &it.spec.peer_addresses))
             .cloned()
             .unwrap_or_default(),
-        decision: decision.clone(),
+        decision,
         token: scene.token().filter(|it| awaits && is_token(it)).cloned(),
     };
     let at = link.spec.at(side);

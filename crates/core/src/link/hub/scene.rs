@@ -1,7 +1,8 @@
 //! What the hub knows when it looks at a link, and what of that it may believe.
 
 use backlot_api::link::{
-    DatabaseLink, DatabaseLinkStatus, Decision, Flow, LinkHalf, LinkHalfStatus, Side,
+    DatabaseLink, DatabaseLinkStatus, Decision, Family, Flow, Lag, LinkHalf, LinkHalfStatus, Phase,
+    Side,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -141,8 +142,7 @@ impl<'a> Scene<'a> {
     pub(super) fn compatible(&self) -> Result<(), Obstacle> {
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?]
             .map(|it| it.mechanism.as_deref().unwrap_or_default());
-        let why =
-            format!("it mirrors {target}, and the source {source}. Use the same type and version");
+        let why = format!("it is {target}, and the source {source}. Use the same type and version");
         if source == target {
             Ok(())
         } else {
@@ -170,6 +170,30 @@ impl<'a> Scene<'a> {
             Flow::Replicating => Ok(status),
             flow => Err((format!("{flow:?}"), self.complaint(side, status).1)),
         }
+    }
+
+    /// Whether both are well, and data moves both ways. The source of a stretch may leave it to its guests to tell.
+    pub(super) fn exchanging(&self) -> Result<(), Obstacle> {
+        let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
+        let is_left = self.link.spec.family == Family::Stretch && source.flow.is_none();
+        for (side, status) in [(Side::Target, target), (Side::Source, source)] {
+            let flow = status.flow.unwrap_or(Flow::Connecting);
+            if flow != Flow::Replicating && !(is_left && side == Side::Source) {
+                return Err((format!("{flow:?}"), self.complaint(side, status).1));
+            }
+        }
+        Ok(())
+    }
+
+    /// The greatest lag of those that get data.
+    pub(super) fn lag(&self) -> Option<&'a Lag> {
+        let receives =
+            |it: &Side| *it != self.decision.writer || self.decision.phase == Phase::Joined;
+        let lags = Side::BOTH
+            .into_iter()
+            .filter(receives)
+            .filter_map(|it| self.current(it).ok()?.lag.as_ref());
+        lags.max_by_key(|it| (it.seconds, it.amount))
     }
 
     /// Whether a planned switchover may begin: only in a link that is well in its present direction.
@@ -220,7 +244,8 @@ impl<'a> Scene<'a> {
     /// Whether a side knows of a decision which the hub does not: the hub's own state went back.
     pub(super) fn is_ahead(&self, side: Side) -> bool {
         self.half(side).is_ok_and(|it| {
-            it.spec.decision.epoch >= self.decision.epoch && it.spec.decision != self.decision
+            let (told, own) = (&it.spec.decision, &self.decision);
+            told.epoch >= own.epoch && told != own && [told.phase, own.phase] != [Phase::Ended; 2]
         })
     }
 

@@ -1,6 +1,6 @@
 //! What a link's status says.
 
-use backlot_api::link::{DatabaseLinkStatus, Lag, LinkRole, Phase, Side};
+use backlot_api::link::{DatabaseLinkStatus, Family, Lag, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 
 use super::decide::{may_force, may_reseed};
@@ -18,19 +18,15 @@ pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
         ready.map_or_else(|it| it, |message| ("Replicating".to_owned(), message));
     // Parts of it are the words of a site.
     let [reason, message] = [reason, message].map(|it| it.replace(char::is_control, " "));
+    let (family, generation) = (scene.link.spec.family, scene.link.metadata.generation);
+    let (safe, how) = match family {
+        Family::Mirror => ("OneWriter", "at most one takes writes to the link's data"),
+        Family::Stretch | Family::Peer => ("BothWrite", "both are meant to take writes"),
+    };
     let risk = match risk {
         Some(why) => verdict("SplitBrainRisk", true, "NotFenced", why),
-        None => verdict(
-            "SplitBrainRisk",
-            false,
-            "OneWriter",
-            "at most one takes writes to the link's data",
-        ),
+        None => verdict("SplitBrainRisk", false, safe, how),
     };
-    let (generation, mirror) = (
-        scene.link.metadata.generation,
-        scene.current(scene.decision.writer.other()),
-    );
     let verdicts = vec![verdict("Ready", is_ready, reason, message), risk];
     let conditions = conditions(&scene.status.conditions, verdicts, generation, scene.now);
     let ready = conditions.iter().find(|it| it.type_ == "Ready");
@@ -41,10 +37,11 @@ pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
             .unwrap_or_default(),
         decision: Some(scene.decision.clone()),
         consent: scene.consent(),
-        lag: mirror
-            .ok()
-            .and_then(|it| it.lag.clone())
-            .map(|it| storable(&it)),
+        lag: scene.lag().map(storable),
+        writer: match family {
+            Family::Mirror => format!("{:?}", scene.decision.writer),
+            Family::Stretch | Family::Peer => "Both".to_owned(),
+        },
         conditions,
         ..scene.status.clone()
     }
@@ -64,7 +61,8 @@ fn storable(lag: &Lag) -> Lag {
 fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     // Loss is offered only where the other is in trouble, and not for the moments that each step takes.
     let is_new = scene.now.duration_since(scene.decision.since.0) < STEP;
-    let is_well = scene.applied(scene.link.spec.writer.other()).is_ok();
+    let other = scene.link.spec.writer.other();
+    let is_well = scene.applied(other).is_ok() || scene.heard(other).is_ok_and(|it| it.available);
     let is_stuck = ["SiteAway", "HubBehind"].contains(&&*reason) || !is_new && !is_well;
     if !is_stuck || may_force(scene).is_err() {
         return (reason, why);
@@ -97,6 +95,8 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
     let (from, to) = (spec.at(writer), spec.at(writer.other()));
     let not = |reason: &str, why: String| Err((reason.to_owned(), why));
     let or_force = |it| with_way_out(scene, it);
+    let lag = scene.lag().cloned().unwrap_or_default();
+    let well = |way| format!("{from} {way} {to}, lag {lag}");
     check_orders(scene)?;
     match scene.decision.phase {
         Phase::Proposed if spec.writer != writer => not(
@@ -144,15 +144,8 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
             scene.may_switch().map_err(or_force)?;
             not("SwitchingOver", format!("{from} is to be fenced"))
         }
-        Phase::Mirroring => {
-            let lag = scene
-                .flowing()
-                .map_err(or_force)?
-                .lag
-                .clone()
-                .unwrap_or_default();
-            Ok(format!("{from} to {to}, lag {lag}"))
-        }
+        Phase::Mirroring => scene.flowing().map_err(or_force).map(|_| well("to")),
+        Phase::Joined => scene.exchanging().map(|()| well("and")),
     }
 }
 
@@ -160,12 +153,22 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
 fn split_brain(scene: &Scene<'_>) -> Option<String> {
     let (phase, other) = (scene.decision.phase, scene.decision.writer.other());
     let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::takes_writes);
+    let has_left = |side| {
+        scene
+            .heard(side)
+            .is_err_and(|it| ["Released", "Replaced"].contains(&&*it.0))
+    };
     let was_at_risk = scene.status.is("SplitBrainRisk");
     let is_just_forced =
         phase == Phase::Forced && scene.status.decision.as_ref() != Some(&scene.decision);
     let is_at_risk = match scene.heard(other) {
-        _ if phase == Phase::Proposed => false,
-        Err((reason, _)) if ["Released", "Replaced"].contains(&&*reason) => true,
+        _ if phase == Phase::Proposed || scene.link.spec.family == Family::Peer => false,
+        _ if has_left(other) => true,
+        // Guests go on confirming writes that a source which has left never gets.
+        heard if scene.link.spec.family == Family::Stretch => {
+            let is_fenced = heard.is_ok_and(|it| !writes(it.role) && it.confirmed);
+            !is_fenced && (phase == Phase::Ended || has_left(Side::Source))
+        }
         Ok(it) if writes(it.role) && !matches!(phase, Phase::Seeding | Phase::Ended) => true,
         Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(scene.decision.epoch) => {
             false

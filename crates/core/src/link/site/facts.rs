@@ -3,7 +3,7 @@
 use backlot_api::link::{Family, LinkGrantSpec, LinkHalf, LinkHalfSpec};
 use backlot_standard::backup::LogState;
 use backlot_standard::changes::line;
-use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mirror};
+use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mechanism, Seed};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -35,6 +35,7 @@ pub struct Facts<'a> {
 
 /// A Database, as far as its link cares.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct End {
     /// UID of its cluster.
     pub cluster_uid: String,
@@ -50,6 +51,10 @@ pub struct End {
     pub unfit: Option<&'static str>,
     /// What its Secret holds.
     pub record: Option<LinkRecord>,
+    /// Whether that has one which cannot be read.
+    pub is_record_unreadable: bool,
+    /// Whether it serves clients.
+    pub is_available: bool,
     /// Whether members hold log that its archive should have by now.
     pub is_log_behind: bool,
     /// Which doors may be opened.
@@ -124,6 +129,13 @@ impl End {
             links: manifest.links.clone().unwrap_or_default(),
             elects,
             unfit,
+            is_record_unreadable: LinkRecord::is_unreadable(snapshot),
+            is_available: snapshot
+                .database
+                .status
+                .iter()
+                .flat_map(|it| &it.conditions)
+                .any(|it| it.type_ == "Available" && it.status == "True"),
             is_log_behind: snapshot
                 .agents
                 .values()
@@ -139,43 +151,44 @@ impl End {
     }
 
     /// How its image does what the half asks for.
-    pub(super) fn mirror(&self, half: &LinkHalfSpec) -> Result<&Mirror, Refusal> {
+    pub(super) fn offer(&self, half: &LinkHalfSpec) -> Result<&Mechanism, Refusal> {
         let (engine, family) = (&self.engine, half.family);
-        let Some(mirror) = self
-            .links
-            .mirror
-            .as_ref()
-            .filter(|_| family == Family::Mirror)
-        else {
+        let Some((_, offer)) = self.links.offered().find(|it| it.0 == family) else {
+            let other = self
+                .links
+                .offered()
+                .next()
+                .map(|it| format!("Make the link anew, with family: {:?}", it.0));
             let instead = self
                 .links
                 .instead
                 .get(&family)
+                .or(other.as_ref())
                 .map_or("Restore its backups at the other site", |it| it);
             return Err((
                 "Unsupported",
                 format!("spec.family: this image of {engine} has no {family:?}. {instead}"),
             ));
         };
-        if mirror.selects.is_none() && !half.include.is_empty() {
+        if offer.selects.is_none() && !half.include.is_empty() {
             return Err((
                 "Unsupported",
-                format!("spec.include: {engine} mirrors all or nothing. Make the link without it"),
+                format!(
+                    "spec.include: {engine} replicates all or nothing. Make the link without it"
+                ),
             ));
         }
-        Ok(mirror)
+        Ok(offer)
     }
 
     /// What the peer must have, too.
-    pub(super) fn mechanism(&self, mirror: &Mirror) -> String {
-        let line = mirror
-            .same_line
-            .then(|| format!(" {}", line(&self.version)));
+    pub(super) fn mechanism(&self, offer: &Mechanism) -> String {
+        let line = offer.same_line.then(|| format!(" {}", line(&self.version)));
         format!(
             "{}{} by {}",
             self.engine,
             line.unwrap_or_default(),
-            mirror.mechanism
+            offer.mechanism
         )
     }
 
@@ -194,12 +207,23 @@ impl End {
         words.min().filter(|_| self.has_confirmed(link))
     }
 
-    /// Whether a member says that a link keeps it from writing.
-    pub(super) fn is_fenced(&self) -> bool {
+    /// A member that has yet to do this seed.
+    pub(super) fn unseeded(&self, seed: &Seed) -> Option<&Member> {
+        self.members.iter().find(|it| {
+            seed.is_for(&it.name)
+                && it
+                    .report
+                    .as_ref()
+                    .is_none_or(|it| it.seeded.as_ref() != Some(seed))
+        })
+    }
+
+    /// Whether a member says that a link keeps it from writing on its own.
+    pub(super) fn is_held(&self) -> bool {
         self.members
             .iter()
             .filter_map(|it| it.report.as_ref())
-            .any(|it| !it.link.role.takes_writes())
+            .any(|it| !it.link.role.stands_alone())
     }
 
     /// For a link that begins or ends at this time. It goes by the clock, to be above what members hold also where the record was lost.
@@ -223,17 +247,34 @@ impl<'a> Facts<'a> {
         self.grant.filter(|it| it.peer == half.peer)
     }
 
+    /// Gives a record its own door if that is open, and the peer's if it dials.
+    pub(super) fn connect(&self, end: &End, record: &mut LinkRecord, is_open: bool) {
+        let granted = self.grant_for(&record.half).and_then(|it| it.door.clone());
+        record.door = granted.filter(|it| is_open && door::why_not(it, &end.policy).is_none());
+        record.view.addresses = if record.view.link.dials() {
+            record.half.peer_addresses.clone()
+        } else {
+            vec![]
+        };
+    }
+
     /// Whether the owner allows what a half asks for.
     pub(super) fn check_grant(&self, half: &LinkHalfSpec) -> Result<(), Refusal> {
-        let sends = half.decision.writer == half.side;
-        if self
+        let (sends, receives) = self
             .grant_for(half)
-            .is_some_and(|it| if sends { it.send } else { it.receive })
-        {
+            .map_or((false, false), |it| (it.send, it.receive));
+        let (is_granted, right) = match half.family {
+            Family::Mirror if half.is_seeded() => (receives, "receive"),
+            Family::Mirror => (sends, "send"),
+            Family::Stretch | Family::Peer => (sends && receives, "both send and receive"),
+        };
+        if is_granted {
             return Ok(());
         }
-        let name = self.half.metadata.name.as_deref().unwrap_or_default();
-        let (peer, right) = (&half.peer, if sends { "send" } else { "receive" });
+        let (name, peer) = (
+            self.half.metadata.name.as_deref().unwrap_or_default(),
+            &half.peer,
+        );
         Err((
             "NotGranted",
             format!(

@@ -1,8 +1,10 @@
-//! What a site does about a half, with or without the hub: `facts` → `role` → record → `report`.
+//! What a site does about a half, with or without the hub: `facts` → `role` (`mirror` or `joint`) → record → `report`.
 //!
 //! Invariants: a half of an older epoch changes nothing; status tells only of a record that is stored.
 
 mod facts;
+mod joint;
+mod mirror;
 mod report;
 mod role;
 
@@ -37,14 +39,22 @@ pub fn step(facts: &Facts<'_>) -> Step {
             Ok(role::release(facts, end, at.0))
         }
         (Some(end), Some(record), _) => Ok(role::advance(facts, end, record)),
+        (Some(end), ..) if end.is_record_unreadable => {
+            let why = "its Secret's record of the link cannot be read; the Database's status says what to do";
+            return tell(facts, Err(("SecretUnreadable", why.to_owned())));
+        }
         _ => begin(facts),
     };
+    let next = next.map(|mut it| {
+        it.guest_of = it.guest_of.or_else(|| stored?.guest_of.clone());
+        it
+    });
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
         return Step::Store(Box::new(record.clone()));
     }
     // People need a half to release members that are fenced.
     let is_spent = half.spec.decision.phase == Phase::Ended
-        && (live.is_some() || !facts.end.is_some_and(End::is_fenced));
+        && (live.is_some() || !facts.end.is_some_and(End::is_held));
     if (deleted.is_some() || is_spent) && !live.is_some_and(|it| is_own(&it)) {
         return Step::Remove;
     }
@@ -58,8 +68,12 @@ pub fn step(facts: &Facts<'_>) -> Step {
         );
         if is_own(&&it) { Ok(it) } else { Err(other) }
     });
+    tell(facts, own)
+}
+
+fn tell(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
     let status = report::status(facts, own);
-    if half.status.as_ref() == Some(&status) {
+    if facts.half.status.as_ref() == Some(&status) {
         Step::Rest
     } else {
         Step::Tell(Box::new(status))
@@ -88,11 +102,11 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
             "it is not the Database that was linked, or has lost its Secret. Delete the link and make it anew",
         );
     }
-    end.mirror(half)?;
-    if end.is_fenced() {
+    end.offer(half)?;
+    if end.is_held() {
         return refuse(
             "AlreadyLinked",
-            "members are still fenced by an earlier link. To release them, delete this LinkHalf",
+            "members are still held by an earlier link. To release them, delete this LinkHalf",
         );
     }
     match end.unfit {

@@ -1,7 +1,7 @@
 //! The status of a half. The hub moves writes on its word, so a token is told only when every member stands for it.
 
-use backlot_api::link::{Identity, Lag, LinkHalfStatus, LinkRole, Phase};
-use backlot_standard::link::{Link, is_token};
+use backlot_api::link::{Family, Flow, Identity, Lag, LinkHalfStatus, LinkRole, Phase};
+use backlot_standard::link::{Link, LinkOutput, is_token};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -43,11 +43,8 @@ pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Lin
 }
 
 fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus {
-    let (link, mirror) = (&record.view.link, end.links.mirror.as_ref());
-    let answers = end.members.iter().filter_map(|it| it.answer(link));
-    let copier = answers
-        .filter(|it| it.flow.is_some() && link.role == LinkRole::Mirror)
-        .max_by_key(|it| it.lag);
+    let (link, offer) = (&record.view.link, end.offer(&record.half).ok());
+    let copier = worst(end, link);
     // Any member may be elected next, so silence is a no.
     let has_reached = end.says(link, |it| it.reached.or(end.elects.then_some(false))) == Some(true);
     LinkHalfStatus {
@@ -55,11 +52,12 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus
             cluster_uid: end.cluster_uid.clone(),
             public_key: it.public(),
         }),
-        mechanism: mirror.map(|it| end.mechanism(it)),
+        mechanism: offer.map(|it| end.mechanism(it)),
         addresses: end.addresses.clone(),
         reversible: facts
             .grant_for(&record.half)
             .is_some_and(|it| it.send && it.receive),
+        available: end.is_available,
         log_behind: end.is_log_behind,
         whole: record.is_whole,
         epoch: Some(link.epoch),
@@ -68,13 +66,28 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus
         token: token(end, link),
         reached: link.token.clone().filter(|_| has_reached),
         flow: copier.and_then(|it| it.flow),
-        lag: copier.zip(mirror).map(|(it, mirror)| Lag {
+        lag: copier.zip(offer).map(|(it, offer)| Lag {
             seconds: it.lag_seconds,
             amount: it.lag,
-            unit: mirror.lag_unit.clone(),
+            unit: offer.lag_unit.clone(),
         }),
         ..LinkHalfStatus::default()
     }
+}
+
+/// The answer of the member at which data arrives worst.
+fn worst<'a>(end: &'a End, link: &Link) -> Option<&'a LinkOutput> {
+    let receives = link.role == LinkRole::Mirror || link.family != Family::Mirror && link.serves;
+    let answers = end.members.iter().filter_map(|it| it.answer(link));
+    answers
+        .filter(|it| receives && it.flow.is_some())
+        .max_by_key(|it| {
+            (
+                it.flow == Some(Flow::Diverged),
+                it.flow != Some(Flow::Replicating),
+                it.lag,
+            )
+        })
 }
 
 fn token(end: &End, link: &Link) -> Option<String> {
@@ -110,7 +123,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         return Err(("DoorRefused", format!("its LinkGrant, {why}")));
     }
     let worker = end
-        .mirror(half)?
+        .offer(half)?
         .worker
         .as_ref()
         .filter(|_| grant.is_some_and(|it| it.receive));
@@ -145,7 +158,10 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
             it.report.as_ref()?.output.message.as_ref()?
         ))
     };
-    let any_words = end.members.iter().find_map(words).unwrap_or_default();
+    let of_flow = worst(end, link).and_then(|it| Some(format!(": {}", it.message.as_ref()?)));
+    let any_words = of_flow
+        .or_else(|| end.members.iter().find_map(words))
+        .unwrap_or_default();
     if let Some(seed) = record
         .view
         .seed
@@ -154,7 +170,13 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
     {
         return Err((
             "Seeding",
-            format!("{} copies the peer's data{any_words}", seed.member),
+            match &seed.member {
+                Some(member) => format!("{member} copies the peer's data{any_words}"),
+                None => format!(
+                    "all members stop, to start as guests; if {} is lost, make the Database anew{any_words}",
+                    end.unseeded(seed).map_or("one", |it| &it.name)
+                ),
+            },
         ));
     }
     if let Some(late) = end
@@ -168,7 +190,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
             format!("{} is not yet ready as {role:?}{said}", late.name),
         ));
     }
-    if !record.has_joined && record.half.side != record.half.decision.writer {
+    if !record.has_joined && record.half.is_seeded() {
         return match end.says(link, |it| it.empty) {
             Some(true) => Ok("it is empty".to_owned()),
             Some(false) => Err((

@@ -23,6 +23,8 @@ pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
         ("dblink", json!({"family": "Mirror"}), "are immutable"),
         ("dblink", json!({"include": ["a*"]}), "are immutable"),
         ("dblink", json!({"target": source}), "name another Database"),
+        ("dblink", json!({"writer": Target}), "are for a Mirror"),
+        ("dblink", json!({"force": "yes"}), "are for a Mirror"),
         ("linkgrant", json!({"door": null}), "how the peer gets here"),
         (
             "linkgrant",
@@ -32,9 +34,12 @@ pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
         ("linkhalf", json!({"side": Source}), "are immutable"),
         ("linkhalf", json!({"decision": {"epoch": 0}}), "only rises"),
     ] {
-        let outcome = link
-            .kubectl()
-            .patch(kind, &link.name, &json!({"spec": spec}));
+        let at = if kind == "dblink" {
+            &link.kubectl()
+        } else {
+            &link.end(Target).kubectl
+        };
+        let outcome = at.patch(kind, &link.name, &json!({"spec": spec}));
         ensure!(
             format!("{outcome:?}").contains(words),
             "{kind} {spec}: {outcome:?}"
@@ -82,7 +87,7 @@ pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
 }
 
 /// Deletes a link that holds no copy: its halves go by themselves.
-fn unlink(link: &Link<'_>) -> Result<()> {
+pub fn unlink(link: &Link<'_>) -> Result<()> {
     link.delete()?;
     for side in Side::BOTH {
         link.end(side).kubectl.run(&[

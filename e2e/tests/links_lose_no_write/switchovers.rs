@@ -53,7 +53,7 @@ pub fn old_token_moves_nothing(link: &Link<'_>) -> Result<()> {
         let epoch = link.status()?["decision"]["epoch"].take();
         let status = json!({"epoch": epoch, "reached": reached, "observedAt": jiff::Timestamp::now().to_string()});
         let patch = json!({"status": status}).to_string();
-        link.kubectl().run(&[
+        link.end(Target).kubectl.run(&[
             "patch",
             "linkhalf",
             &link.name,

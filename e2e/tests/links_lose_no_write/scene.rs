@@ -1,7 +1,7 @@
 //! What the steps do to the sites, and look at there.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_dev_cluster::cut;
+use backlot_dev_cluster::{cut, peer};
 use backlot_e2e::cluster::xtask;
 use backlot_e2e::fleet::SYSTEM;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -14,7 +14,7 @@ pub fn furnish(link: &Link<'_>) -> Result<()> {
         "load",
         "client",
         "--cluster",
-        &link.hub().cluster.name,
+        &link.site(Side::Source).cluster.name,
     ])?)
 }
 
@@ -22,9 +22,15 @@ pub fn story(link: &Link<'_>) -> String {
     let look = |side| {
         link.end(side)
             .kubectl
-            .run(&["get", "databaselinks,linkhalves,databases,pods"])
+            .run(&["get", "linkhalves,databases,pods"])
     };
-    Side::BOTH.map(|it| look(it).unwrap_or_default()).join("\n")
+    [
+        link.kubectl().run(&["get", "databaselinks"]),
+        look(Side::Source),
+        look(Side::Target),
+    ]
+    .map(Result::unwrap_or_default)
+    .join("\n")
 }
 
 pub fn half(link: &Link<'_>, side: Side) -> Result<Value> {
@@ -55,9 +61,16 @@ pub fn lacks(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
 /// Does something while the source's site reaches neither the target nor the hub.
 pub fn while_cut(link: &Link<'_>, act: impl FnOnce() -> Result<()>) -> Result<()> {
     cut(&link.hub().cluster, &link.site(Side::Source).cluster)?;
-    link.wait_says("SiteAway")?;
-    act()?;
+    apart(link, || link.wait_says("SiteAway").and_then(|()| act()))?;
     link.hub().gather(link.site(Side::Source))
+}
+
+/// Does something while the two sites reach the hub, but not each other.
+pub fn apart(link: &Link<'_>, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    let [source, target] = Side::BOTH.map(|it| &link.site(it).cluster);
+    cut(source, target)?;
+    act()?;
+    peer(source, target)
 }
 
 pub fn without_operator(

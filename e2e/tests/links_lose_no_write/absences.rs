@@ -7,26 +7,26 @@ use anyhow::{Context as _, Result};
 use backlot_e2e::fleet::HUB;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::link::Side::{Source, Target};
-use backlot_e2e::link::{LIMIT, Link};
+use backlot_e2e::link::{LIMIT, Link, shell};
 use serde_json::{Value, json};
 
-use crate::scene::{half, half_says, lacks, while_cut, without, without_operator};
+use crate::scene::{apart, half, half_says, lacks, while_cut, without, without_operator};
 
 /// Time in which members would have done what they must not.
 const GRACE: Duration = Duration::from_secs(8);
 
-/// For about a minute, not for hours; but a member of the mirror starts anew in it, and must find the peer again.
+/// For `HUB_AWAY_SECONDS`, else 45. After that time a member of the target starts anew, and must find the peer again.
 pub fn data_flows_without_the_hub(link: &Link<'_>) -> Result<()> {
     without(&link.hub().kubectl(HUB), HUB, || {
         let (began, mirror) = (Instant::now(), link.end(Target));
         link.arrives_from(Source)?;
+        let seconds = std::env::var("HUB_AWAY_SECONDS").map_or(Ok(45), |it| it.parse())?;
+        sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed()));
         let member = mirror.leader()?.or(mirror.members()?.pop());
         mirror
             .kubectl
             .run(&["delete", "pod", &member.context("no member")?])?;
-        sleep(Duration::from_secs(45).saturating_sub(began.elapsed()));
-        link.arrives_from(Source)?;
-        link.writes_alone(Source)
+        link.carries_from(Source)
     })?;
     link.hub().gather(link.site(Source))?;
     link.flows_from(Source)
@@ -45,6 +45,25 @@ pub fn data_stops_with_the_grant(link: &Link<'_>) -> Result<()> {
     lacks(link, Target, link.last())?;
     link.writes_alone(Source)?;
     link.grant(Source)?;
+    link.flows_from(Source)
+}
+
+/// The type's `test/flood` writes more log than the volume holds. The mirror then cannot go on, and says so.
+pub fn dead_link_spares_the_volume(link: &Link<'_>) -> Result<()> {
+    let Some(flood) = link.end(Source).profile.script("flood") else {
+        println!("not tried: the type has no test/flood");
+        return Ok(());
+    };
+    apart(link, || {
+        link.wait_says("Connecting:")?;
+        shell(
+            link.end(Source),
+            &format!("set -- /bindings/db 2200\n{flood}"),
+        )?;
+        link.write(Source)
+    })?;
+    link.wait_says("Diverged:")?;
+    link.edit(&json!({"reseed": link.status()?["consent"]}))?;
     link.flows_from(Source)
 }
 

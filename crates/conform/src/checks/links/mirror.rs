@@ -1,58 +1,25 @@
-//! Level 5: two Databases, of which one mirrors the other (SPEC §5.12).
+//! Two Databases, of which one mirrors the other (SPEC §5.12).
 //!
 //! A check may leave either of them as the writer.
 
-use std::collections::BTreeSet;
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::link::{DatabaseLink, Flow, LinkHalf, LinkRole, Phase};
+use anyhow::{Context as _, Result, ensure};
+use backlot_api::link::{DatabaseLink, Flow, LinkRole, Phase};
 use backlot_core::link_record::LinkRecord;
 use backlot_core::names;
-use backlot_standard::layout::RUN_DIR;
-use backlot_standard::link::{DIRECTORY, PASSWORD};
 use backlot_testkit::simulated::Workload as _;
 
-use super::cluster::WATCHED;
-use crate::claims::Claims;
+use super::common::{STRANDED, beside, password_unseen, release};
+use crate::checks::cluster::WATCHED;
 use crate::hub::LINK;
 use crate::kit::Kit;
 use crate::pair::Pair;
-use crate::processes;
 use crate::world::NAMESPACE;
 
 /// A door at which nobody listens.
 const NOWHERE: &str = "127.0.0.1:9";
-/// Records that must not arrive: more than a check writes afterwards.
-const STRANDED: u32 = 100;
-
-/// Why there is nothing to try.
-pub fn none(claims: &Claims) -> Option<&'static str> {
-    let has_none = claims.mirror().is_none();
-    super::no_workload(claims).or(has_none.then_some("the manifest has no `links.mirror`"))
-}
-
-/// A link to a Database that has records does not begin; that keeps them, and takes more.
-pub fn target_with_data(pair: &mut Pair) -> Result<()> {
-    pair.mirror.write(pair.writer.records + STRANDED)?;
-    pair.propose()?;
-    let has_begun = || (pair.status().decision).is_some_and(|it| it.phase != Phase::Proposed);
-    pair.wait("the link is refused as NotEmpty", || {
-        has_begun() || pair.status().summary.starts_with("NotEmpty")
-    })?;
-    ensure!(
-        !has_begun(),
-        "`link-status` says empty of a Database with records"
-    );
-    pair.mirror.write_more().context("on the refused target")?;
-    pair.unlink()?;
-    pair.wait("the target's half is gone", || pair.mirror.half().is_none())?;
-    pair.mirror.write_more().context("after the refused link")?;
-    pair.mirror.delete()?;
-    pair.mirror.create_end()?;
-    pair.wait_healthy()
-}
 
 /// A new mirror gets what was written before the link and after, and nothing from its own clients.
 pub fn seeded(pair: &mut Pair) -> Result<()> {
@@ -100,17 +67,6 @@ fn switch(pair: &mut Pair) -> Result<()> {
     pair.wait_replicating()?;
     pair.writer.verify().context("on the new writer")?;
     goes_on(pair)
-}
-
-/// Does `again` over and over while `work` lasts.
-fn beside(work: impl FnOnce() -> Result<()> + Send, mut again: impl FnMut()) -> Result<()> {
-    thread::scope(|scope| {
-        let work = scope.spawn(work);
-        while !work.is_finished() {
-            again();
-        }
-        work.join().map_err(|_| anyhow!("the check panicked"))?
-    })
 }
 
 /// Nothing is missing at either end, new records arrive, and all is Ready.
@@ -246,31 +202,9 @@ fn reseed(pair: &mut Pair) -> Result<()> {
     goes_on(pair).context("after spec.reseed")
 }
 
-/// The link's password is in no log, nor in arguments or environments of processes amid a seed and a switchover.
+/// The link's password is not seen amid a seed and a switchover.
 pub fn password(pair: &mut Pair) -> Result<()> {
-    let members = pair.ends().map(Kit::members).concat();
-    let firsts = members.iter().map(|it| pair.writer.first_process(it));
-    let firsts = firsts.collect::<Result<Vec<_>>>()?;
-    let first = firsts.first().context("there is no member")?;
-    let file = format!("/proc/{first}/root{RUN_DIR}/secrets/{DIRECTORY}/{PASSWORD}");
-    let password = std::fs::read_to_string(&file).context(file)?;
-    let values = [("of the link".to_owned(), password.trim().to_owned())];
-    let mut found = BTreeSet::new();
-    beside(
-        || reseed(pair).and_then(|()| switch(pair)),
-        || {
-            let began = Instant::now();
-            found.extend(firsts.iter().flat_map(|it| processes::leaks(*it, &values)));
-            sleep(began.elapsed() * 3);
-        },
-    )?;
-    for member in members {
-        if pair.writer.log(&member)?.contains(password.trim()) {
-            found.insert(format!("the secret of the link in what {member} prints"));
-        }
-    }
-    ensure!(found.is_empty(), "{}", Vec::from_iter(found).join("; "));
-    Ok(())
+    password_unseen(pair, |pair| reseed(pair).and_then(|()| switch(pair)))
 }
 
 /// A mirror whose link is deleted takes no writes until its half is deleted, too; then both are Databases like any.
@@ -286,13 +220,5 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
         let pods = pair.mirror.pods();
         (pair.mirror.world).machine(|machine| pods.iter().all(|it| machine.ready(it)))
     })?;
-    let server = &pair.mirror.world.server;
-    server.delete::<LinkHalf>(NAMESPACE, pair.mirror.name, None)?;
-    pair.wait("the mirror's half is gone", || pair.mirror.half().is_none())?;
-    // Nothing tells when its members have heard, and a client may give up at the first refusal.
-    pair.wait("the former mirror takes writes", || {
-        pair.mirror.clone().write(1).is_ok()
-    })?;
-    pair.mirror.write_more().context("on the former mirror")?;
-    pair.wait_healthy()
+    release(pair)
 }

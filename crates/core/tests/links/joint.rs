@@ -1,0 +1,151 @@
+//! Links whose ends both take writes.
+
+use backlot_api::link::{Family, LinkRole, Phase, Side};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::world::{World, grant};
+use crate::{EAST, delete_half, settles};
+
+const BOTH: [bool; 2] = [true; 2];
+
+fn joined(family: Family) -> World {
+    let mut world = World::of(family);
+    settles(&mut world, "Replicating", BOTH);
+    world
+}
+
+fn role(world: &World) -> Option<LinkRole> {
+    Some(world.sites[1].end.record.as_ref()?.role())
+}
+
+#[test]
+fn peers_keep_their_data_and_a_stretch_takes_no_target_that_has_some() {
+    for (family, reason, records) in [
+        (Family::Peer, "Replicating", 2),
+        (Family::Stretch, "NotEmpty", 1),
+    ] {
+        let mut world = World::of(family);
+        world.write(1);
+        settles(&mut world, reason, BOTH);
+        assert_eq!(world.sites[1].data.len(), records);
+        world.link.metadata.deletion_timestamp = Some(Time(world.now));
+        settles(&mut world, "LinkEnded", BOTH);
+        assert!(world.sites.iter().all(|it| it.half.is_none()));
+    }
+}
+
+#[test]
+fn nothing_passes_either_way_unless_both_grant_both() {
+    for family in [Family::Stretch, Family::Peer] {
+        let mut world = joined(family);
+        for (side, send) in [(0, true), (0, false), (1, true), (1, false)] {
+            let own = world.sites[side].grant.as_mut().unwrap();
+            (own.send, own.receive) = (send, !send);
+            settles(&mut world, "NotGranted", BOTH);
+            assert!(world.write(0) && world.write(1));
+            let before = world.sites.clone().map(|it| it.data);
+            world.settle();
+            assert_eq!(before, world.sites.clone().map(|it| it.data));
+            world.sites[side].grant = Some(grant(side));
+            settles(&mut world, "Replicating", BOTH);
+        }
+        world.flows = false;
+        settles(&mut world, "Stalled", BOTH);
+    }
+}
+
+#[test]
+fn no_guest_starts_before_all_have_set_their_data_aside() {
+    let mut world = World::of(Family::Stretch);
+    let mut before = world.clone();
+    while role(&world) != Some(LinkRole::Seeding) {
+        before = world.clone();
+        world.round();
+    }
+    before.operate(1, world.sites[1].half.clone());
+    // Not even then.
+    delete_half(&mut before, 1);
+    for (member, expected) in [LinkRole::Seeding, LinkRole::Unlinked]
+        .into_iter()
+        .enumerate()
+    {
+        for _ in 0..3 {
+            before.operate(1, before.sites[1].half.clone());
+            before.tell(1, member);
+            before.copy(1, member);
+            before.hear(1, member);
+        }
+        assert_eq!(role(&before), Some(expected));
+    }
+}
+
+#[test]
+fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
+    let mut world = joined(Family::Stretch);
+    world.sites[0].is_away = true;
+    world.link.metadata.deletion_timestamp = Some(Time(world.now));
+    settles(&mut world, "LinkEnded", EAST);
+    delete_half(&mut world, 1);
+    settles(&mut world, "LinkEnded", BOTH);
+    let record = serde_json::json!(world.sites[1].end.record);
+    assert_eq!(record["guestOf"], record["view"]["link"]["id"]);
+
+    for side in 0..2 {
+        let mut world = joined(Family::Stretch);
+        assert_eq!(world.reason("SplitBrainRisk"), "BothWrite");
+        delete_half(&mut world, side);
+        settles(&mut world, "Released", BOTH);
+        assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
+    }
+}
+
+#[test]
+fn a_lying_hub_seeds_neither_the_source_nor_a_guest_again() {
+    let mut world = joined(Family::Stretch);
+    for (writer, phase) in [
+        (Side::Target, Phase::Seeding),
+        (Side::Source, Phase::Seeding),
+        (Side::Target, Phase::Forced),
+    ] {
+        for site in &mut world.sites {
+            let spec = &mut site.half.as_mut().unwrap().spec;
+            (spec.family, spec.decision.writer, spec.decision.phase) =
+                (Family::Mirror, writer, phase);
+            spec.decision.epoch += 1;
+        }
+        (0..6).for_each(|_| world.round_without_hub());
+        assert_eq!(
+            (world.writable(), role(&world)),
+            (BOTH, Some(LinkRole::Guest))
+        );
+    }
+}
+
+#[test]
+fn a_guest_is_released_without_a_member_that_never_caught_up() {
+    let mut world = World::of(Family::Stretch);
+    world.flows = false;
+    settles(&mut world, "Stalled", BOTH);
+    world.sites[1].end.members[1].report = None;
+    delete_half(&mut world, 1);
+    world.operate(1, world.sites[1].half.clone());
+    assert_eq!(role(&world), Some(LinkRole::Unlinked));
+}
+
+#[test]
+fn the_word_of_one_member_seeds_no_other() {
+    let mut refused = World::of(Family::Stretch);
+    while refused.phase() != Some(Phase::Joined) {
+        refused.round();
+    }
+    refused.sites[1].data.push(7);
+    (0..2).for_each(|member| refused.hear(1, member));
+    settles(&mut refused, "NotEmpty", BOTH);
+    for mut world in [refused, joined(Family::Stretch)] {
+        let before = role(&world);
+        let lie = world.sites[1].end.members[0].report.as_mut().unwrap();
+        (lie.serial, lie.link.role) = (lie.serial + 2, LinkRole::Seeding);
+        world.operate(1, world.sites[1].half.clone());
+        assert_eq!(role(&world), before);
+    }
+}
