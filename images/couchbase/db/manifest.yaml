@@ -1,4 +1,4 @@
-standard: "0.7"
+standard: "0.11"
 engine: couchbase
 version: 7.6.2
 # Every member has all services, and takes part in every majority.
@@ -29,7 +29,8 @@ binding:
   username: app
   passwordSecret: app
   database: app
-  uri: "couchbase://{hosts}"
+  # The network `external` is that of a link, and leads clients nowhere.
+  uri: "couchbase://{hosts}?network=default"
 startup: {maxSeconds: 1800}
 # It writes out what is in memory.
 stop: {sequence: [{signal: SIGTERM, seconds: 300}]}
@@ -41,8 +42,11 @@ verbs:
   join: {timeoutSeconds: 90}
   forget: {timeoutSeconds: 90}
 links:
+  peer: {mechanism: XDCR (never run on a real server), port: 8091, otherPorts: [11210],
+    lagUnit: changes}
   instead:
-    Mirror: XDCR is not built yet. Restore its backups at the other site
+    Mirror: Link the two as peers (never run on a real server), and write at one of them only.
+    Stretch: Its nodes need one fast network. Link the two as peers (never run on a real server).
 config:
   # Memory of each member in MiB. Data and indexes together get at most 70 %.
   memoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,

@@ -52,7 +52,12 @@ backup:
 verbs: {found: {engine: running}}
 links:
   instead:
-    Mirror: MongoDB has none of its own. Restore its backups at the other site
+    Mirror: No replica set can follow another, and mongosync is proprietary. Restore its backups at
+      the other site
+    Stretch: Members and clients must reach the primary by its name. Spread one Database over the
+      zones of a region, and restore its backups in another
+    Peer: A replica set has one primary. Let the other site's clients write to it, by spec.exposure
+      with TLS
 config:
   cacheSizeGB: {type: number, minimum: 0.25, maximum: 10000, default: 40 % of the memory,
     example: "0.26",

@@ -5,6 +5,7 @@
 //! first. Nobody goes down by a decision that was made before the others were looked at.
 
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
+use backlot_standard::link::LinkRole;
 use backlot_standard::operation::Act;
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::result::ClusterHealth;
@@ -17,6 +18,7 @@ use super::misplacement::{Misplacement, misplacement};
 use super::turns::{self, describe, differences_of, in_turn};
 use super::{Progress, upgrading};
 use crate::cluster::{self, Group, stays};
+use crate::link_record::LinkRecord;
 use crate::plan::Plan;
 use crate::reason::{Activity, counted, stuck, working};
 use crate::snapshot::{Observed, Question, belongs_to};
@@ -221,7 +223,7 @@ const REASONS_TO_WAIT: &[fn(&Facts<'_>) -> Option<Activity>] = &[
     settings_are_being_taken_up,
     claim_is_terminating,
     credential_is_missing,
-    another_member_is_unhealthy,
+    |facts| another_member_is_unhealthy(facts).filter(|_| !is_idle_guest(facts)),
 ];
 
 /// Whether the member may go down now: nothing speaks against it, and its engine agrees.
@@ -233,8 +235,22 @@ fn may_go_down(facts: &Facts<'_>) -> Result<(), Obstacle> {
     if facts.is_update {
         is_next_pod_taken(facts.group, facts.member)?;
     }
+    if is_idle_guest(facts) {
+        return Ok(());
+    }
     keeps_quorum(facts)?;
     may_disrupt(facts.group, &facts.member.name)
+}
+
+/// A guest has no vote, so one that serves nobody is not missed; and all may be unready for what the restart cures (SPEC §5.13).
+fn is_idle_guest(facts: &Facts<'_>) -> bool {
+    let is_guest =
+        LinkRecord::within(facts.group.snapshot).is_some_and(|it| it.role() == LinkRole::Guest);
+    let health = facts
+        .group
+        .status(&facts.member.name)
+        .and_then(|it| it.health.as_ref());
+    is_guest && health.is_some_and(|it| !it.ready)
 }
 
 /// Whether the engine's other voters are a majority. Its image is asked about data only.

@@ -53,8 +53,10 @@ def manager(folder, command, *options):
     if command != "info":
         argv += ["-r", "all"]
     if command in ("backup", "restore"):
+        # A client in Go that is not given a node's own name may take the link's addresses.
+        host = env["DB_SELF_NAME"] if env.get("DB_LINK_ROLE") else "127.0.0.1"
         # Without a value the password is asked for on standard input.
-        argv += ["--no-progress-bar", "-c", "http://127.0.0.1:8091", "-u", "backlot", "-p"]
+        argv += ["--no-progress-bar", "-c", f"http://{host}:8091", "-u", "backlot", "-p"]
     password, said = (Path(env["DB_SCRATCH"], name) for name in ("password", "said"))
     password.write_text(secret("system") + "\n")
     with password.open() as given, said.open("w") as log:

@@ -82,6 +82,20 @@ def restore():
     backups().restore()
 
 
+def link():
+    import link
+
+    return link
+
+
+def link_apply():
+    link().apply()
+
+
+def link_status():
+    link().status()
+
+
 def role():
     try:
         seen = Cluster(seconds=2)
@@ -204,6 +218,8 @@ def join():
         form |= {"user": "backlot", "password": secret("system")}
         seen.post("/controller/addNode", form, 60)
         pending("it was added, and has no data yet", 0.2)
+    if env.get("DB_LINK_ROLE"):
+        link().set_address(node)  # before it has data that the peer must reach
     if node["clusterMembership"] != "active" or seen.is_moving:
         spread(seen)
     done(output={"engineId": node["nodeUUID"]})
