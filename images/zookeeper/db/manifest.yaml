@@ -1,4 +1,4 @@
-standard: "0.8"
+standard: "0.11"
 engine: zookeeper
 version: 3.8.6
 # Every voter that follows the elected leader serves reads and writes.
@@ -55,9 +55,10 @@ backup: {methods: [{name: files, consistency: exact, containsSecrets: true}]}
 upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]
 links:
+  stretch: {mechanism: observers, port: 2889, lagUnit: transactions}
   instead:
-    Mirror: No ensemble can follow another. Restore its backups at the other site
-    Stretch: Remote observers are not built yet. Restore its backups at the other site
+    Mirror: No ensemble can follow another. Use a Stretch
+    Peer: All writes go through one leader. Use a Stretch
 config:
   heap: {type: bytes, minimum: 50331648, default: three quarters of the memory less 64Mi,
     description: "Java's heap, which holds all data. At most the memory less 96Mi, with TLS 112Mi."}

@@ -10,6 +10,23 @@ DATA = "/data/zookeeper"
 SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member in ZooKeeper's lists of members
 STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
 SPEAKS_TLS = STAGE in ("Preferred", "Required")
+GUEST, RELEASED, ORDER = f"{DATA}/guest", f"{DATA}/released", "/run/db/link"  # see link.py
+
+
+def content(path):
+    try:
+        with open(path, encoding="utf-8") as file:
+            return file.read()
+    except FileNotFoundError:
+        return None
+
+
+def is_guest():
+    return os.path.exists(GUEST)
+
+
+def line(one):
+    return f"server.{one['number']}={one['name']}:2888:3888:participant;2181\n"
 
 
 def parse(text):
@@ -55,9 +72,11 @@ def ask(word, *where):
 
 def crowded_mode(host="127.0.0.1"):
     """Of a server that has `maxCnxns` clients, by its metrics: they are not counted."""
+    if content(ORDER) == "FENCED":
+        return None  # the fence, too, closes connections
     page = exchange("GET /metrics HTTP/1.0\r\n\r\n", 7000, host)
-    modes = (mode for mode in ("leader", "follower") if f'memberType="{mode.title()}"' in page)
-    return next(modes, None)
+    modes = ("leader", "follower", "observer")
+    return next((mode for mode in modes if f'memberType="{mode.title()}"' in page), None)
 
 
 def reaches_majority():
@@ -76,7 +95,7 @@ def reaches_majority():
 
 
 def role():
-    """Every voter that follows a leader takes writes; a server without a vote is an observer."""
+    """Voters and guests that follow a leader take writes; who has no vote is an observer."""
     try:
         told = ask("srvr")
         is_voter = SERVER in ask("conf")
@@ -88,7 +107,7 @@ def role():
     if "Mode" not in told:
         done(output={"role": "unknown", "writable": False})
     zxid = int(told["Zxid"], 16)
-    state = {"role": told["Mode"] if is_voter else "observer", "writable": is_voter}
+    state = {"role": told["Mode"] if is_voter else "observer", "writable": is_voter or is_guest()}
     done(output={**state, "term": zxid >> 32, "position": {"offset": zxid}})
 
 
@@ -97,7 +116,7 @@ def health():
         told = ask("srvr")
         mode = told.get("Mode")
         voters = [key for key in ask("conf") if key.startswith("server.")]
-        numbers = ask("mntr") if mode == "leader" else {}
+        numbers = ask("mntr") if mode in ("leader", "observer") else {}
     except ConnectionRefusedError:
         report("unknown", "Loading", "the server reads its data", "starting")
     except ConnectionError:
@@ -105,12 +124,16 @@ def health():
         report(cluster, "TooManyConnections", "no more clients get in: see maxCnxns")
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
+    if not mode and content(ORDER) == "FENCED":
+        report("unknown", "Fenced", "the link keeps clients out")
+    if not mode and is_guest():
+        report("unknown", "NoSource", "a guest serves only while it follows the source's leader")
     if not mode and reaches_majority():
         report("unknown", "NoLeaderYet", "it looks for the leader or takes in its data", "starting")
     if not mode:
         why = "no leader is known: a majority of the members must reach each other"
         report("noQuorum", "NoLeader", why, "starting")
-    if SERVER not in voters:
+    if SERVER not in voters and not is_guest():
         report("unknown", "NotAMember", "follows the leader, but is not in the list of members")
     synced = int(numbers.get("zk_synced_followers", len(voters))) + 1
     if synced < len(voters):
@@ -149,6 +172,9 @@ def stored(name):
 
 
 def prepare():
+    import link
+
+    link.before_start()
     snapshots, logs = stored("version-2/snapshot"), stored("version-2/log")
     # A full disk leaves the newest log without a header. It holds nothing, and the server would
     # not start with it (ZOOKEEPER-2332).
@@ -157,7 +183,8 @@ def prepare():
     if not any(map(head, snapshots)):
         is_used = logs or env["DB_VOLUME_STARTED"] == "true"
         holds("unreadable" if is_used else "fresh", "there is no snapshot")
-    if env["DB_SELF_STATE"] in ("joined", "leaving") and SERVER not in newest_list():
+    is_voter = env["DB_SELF_STATE"] in ("joined", "leaving") and not is_guest()
+    if is_voter and SERVER not in newest_list():
         holds("retired", "the other members removed this one")
     holds("existing")
 
@@ -210,9 +237,7 @@ def render():
     founds = env["DB_FOUNDING"] == "true"
     states = () if founds else ("joined", "leaving")
     listed = [
-        f"server.{one['number']}={one['name']}:2888:3888:participant;2181\n"
-        for one in members()
-        if one["id"] == env["DB_SELF_ID"] or one["state"] in states
+        line(one) for one in members() if one["id"] == env["DB_SELF_ID"] or one["state"] in states
     ]
     if len(listed) == 1 and not founds:
         listed = []  # alone it would make an ensemble of its own

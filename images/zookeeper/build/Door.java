@@ -1,0 +1,144 @@
+package org.apache.zookeeper.server.quorum;
+
+import java.io.BufferedInputStream;
+import java.io.DataInputStream;
+import java.io.DataOutputStream;
+import java.io.EOFException;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.security.MessageDigest;
+import java.util.Comparator;
+import java.util.concurrent.locks.LockSupport;
+import org.apache.jute.BinaryInputArchive;
+import org.apache.zookeeper.server.EphemeralType;
+
+/**
+ * Where the tunnel ends at the source. Who says the password is greeted, and may go on with
+ * ZooKeeper's protocol of observers. Nobody gets in under an id that a voter can have.
+ */
+final class Door {
+  private final Voter self;
+  private final ServerSocket port = new ServerSocket(2889, 50, InetAddress.getByName("127.0.0.1"));
+
+  /** The leader is the first of `voters`, a byte each. From all others `zxid` is -1. */
+  record Greeting(byte[] voters, long zxid, int maxBuffer, boolean hasExtendedTypes) {
+    static Greeting read(DataInputStream from) throws IOException {
+      var voters = from.readNBytes(from.readUnsignedByte());
+      return new Greeting(voters, from.readLong(), from.readInt(), from.readBoolean());
+    }
+  }
+
+  Door(Voter self) throws IOException {
+    this.self = self;
+    new Thread(this::accept, "Door").start();
+  }
+
+  void close() throws IOException {
+    port.close();
+    var leader = self.leader;
+    if (leader != null) {
+      leader.getLearners().stream().filter(Feed.class::isInstance).forEach(it -> it.closeSocket());
+    }
+  }
+
+  private void accept() {
+    while (!port.isClosed()) {
+      try {
+        new Visit(port.accept()).start();
+      } catch (IOException closedOrOutOfFiles) {
+        LockSupport.parkNanos(100_000_000);
+      }
+    }
+  }
+
+  private boolean leads(Leader leader) {
+    return leader != null && self.isInSync() && leader.zk.isRunning() && !port.isClosed();
+  }
+
+  final class Visit extends Thread {
+    private final Socket socket;
+
+    Visit(Socket socket) {
+      this.socket = socket;
+    }
+
+    @Override
+    public void run() {
+      try (socket) {
+        socket.setSoTimeout(self.tickTime * self.initLimit);
+        socket.setTcpNoDelay(true);
+        var buffered = new BufferedInputStream(socket.getInputStream());
+        var from = new DataInputStream(buffered);
+        if (!socket.getInetAddress().getHostAddress().equals("127.3.0.1")
+            || !MessageDigest.isEqual(from.readUTF().getBytes(), Member.password().getBytes())) {
+          throw new IOException("it is not of this link");
+        }
+        var leader = self.leader;
+        greet(leader);
+        if (isGuest(from) && leads(leader)) {
+          var feed = new Feed(socket, buffered, leader);
+          leader.addLearnerHandler(feed); // from here on it ends with the leader and the door
+          if (!leads(leader)) {
+            socket.close();
+          }
+          feed.start();
+          feed.join();
+        }
+      } catch (EOFException greetingWasEnough) {
+        // It looks for the leader, or measures its lag.
+      } catch (IOException | InterruptedException error) {
+        Member.LOG.warn("A guest is not let in: {}", error.toString());
+      }
+    }
+
+    private void greet(Leader leader) throws IOException {
+      var to = new DataOutputStream(socket.getOutputStream());
+      var voters = self.getVotingView().keySet();
+      long first = self.getLeaderId();
+      to.writeByte(voters.size());
+      for (long id : voters.stream().sorted(Comparator.comparing(it -> it != first)).toList()) {
+        to.writeByte((int) id);
+      }
+      to.writeLong(leads(leader) ? leader.getLastProposed() : -1);
+      to.writeInt(BinaryInputArchive.maxBuffer);
+      to.writeBoolean(EphemeralType.extendedEphemeralTypesEnabled());
+    }
+
+    /** Peeks at the first packet: type, zxid, length, server's id. */
+    private boolean isGuest(DataInputStream from) throws IOException {
+      from.mark(24);
+      int type = from.readInt();
+      from.readLong();
+      boolean isGuest = type == Leader.OBSERVERINFO && from.readInt() >= 8 && from.readLong() > 255;
+      from.reset();
+      return isGuest;
+    }
+  }
+
+  /** ZooKeeper would queue for a slow observer until the leader's heap is full. */
+  static final class Feed extends LearnerHandler {
+    private long limitBytes;
+
+    Feed(Socket socket, BufferedInputStream from, Leader leader) throws IOException {
+      super(socket, from, leader);
+    }
+
+    @Override
+    void queuePacket(QuorumPacket packet) {
+      super.queuePacket(packet);
+      if (packet.getType() != Leader.INFORM) {
+        return;
+      }
+      long bytes = (Long) getLearnerHandlerInfo().get("queued_packets_size");
+      bytes += 100L * queuedPackets.size(); // the objects around the data
+      if (limitBytes == 0) { // beside what it had missed when it came
+        limitBytes = bytes + Runtime.getRuntime().maxMemory() / 8;
+      } else if (bytes > limitBytes && !sockBeingClosed.get()) {
+        Member.LOG.warn("Guest {} is dropped: it lags by {} bytes", sid, bytes);
+        closeSocket();
+      }
+    }
+  }
+}

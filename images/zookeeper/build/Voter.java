@@ -1,0 +1,108 @@
+package org.apache.zookeeper.server.quorum;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Set;
+import javax.security.sasl.SaslException;
+import org.apache.zookeeper.ZooDefs.OpCode;
+import org.apache.zookeeper.server.Request;
+import org.apache.zookeeper.server.ZooKeeperServer;
+import org.apache.zookeeper.server.persistence.FileTxnSnapLog;
+import org.apache.zookeeper.server.quorum.auth.QuorumAuthServer;
+import org.apache.zookeeper.server.quorum.flexible.QuorumMaj;
+import org.apache.zookeeper.server.quorum.flexible.QuorumVerifier;
+
+/** A member of its own Database's ensemble. Without a link it does what its superclass does. */
+final class Voter extends Member {
+  /** How long former guests wait for one that may have more data. */
+  private static final Duration PATIENCE = Duration.ofMinutes(3);
+  /** The root under two names, /zookeeper, and its config and quota. */
+  private static final int BUILT_IN_NODES = 5;
+
+  private final boolean wasGuest = Files.exists(Path.of("released"));
+  private final Object fence = new Object();
+  private ZooKeeperServer server;
+  private Door door;
+
+  Voter() throws SaslException {}
+
+  @Override
+  String obey() throws IOException {
+    synchronized (fence) {
+      setZooKeeperServer(server);
+    }
+    if (order == Order.FENCED) {
+      closeAllConnections();
+    }
+    if (order == Order.OPEN && door == null) {
+      door = new Door(this);
+    } else if (order != Order.OPEN && door != null) {
+      door.close();
+      door = null;
+    }
+    var tree = getZkDb().getDataTree();
+    var root = tree.getNode("/").stat;
+    boolean isEmpty =
+        tree.getNodeCount() == BUILT_IN_NODES && root.getVersion() == 0 && root.getAversion() == 0;
+    return "synced=" + isInSync() + "\nempty=" + isEmpty;
+  }
+
+  /** Fenced, it is to clients as one without a leader. */
+  @Override
+  public void setZooKeeperServer(ZooKeeperServer server) {
+    synchronized (fence) {
+      this.server = server;
+      super.setZooKeeperServer(order == Order.FENCED ? null : server);
+    }
+  }
+
+  @Override
+  protected Leader makeLeader(FileTxnSnapLog files) throws IOException {
+    return new Leader(this, new LeaderZooKeeperServer(files, this, getZkDb())) {
+      /** Guests have shown the link's password instead. */
+      @Override
+      public QuorumAuthServer getQuorumAuthServer() {
+        return Thread.currentThread() instanceof Door.Visit ? null : super.getQuorumAuthServer();
+      }
+
+      @Override
+      public void submitLearnerRequest(Request request) {
+        if (request.type == OpCode.reconfig && request.getOwner() instanceof Door.Feed) {
+          throw new SecurityException("a guest cannot change the members"); // which drops it
+        }
+        super.submitLearnerRequest(request);
+      }
+    };
+  }
+
+  /**
+   * A write may have reached one guest only, so their first election takes all of them. Its leader
+   * replaces this list by a usual one, with a version.
+   */
+  @Override
+  public QuorumVerifier setQuorumVerifier(QuorumVerifier list, boolean writeToDisk) {
+    if (!wasGuest || list.getVersion() != 0) {
+      return super.setQuorumVerifier(list, writeToDisk);
+    }
+    long began = System.nanoTime();
+    var unanimous = new QuorumMaj(list.getAllMembers()) {
+      @Override
+      public boolean containsQuorum(Set<Long> ids) {
+        boolean leadsEmpty = leader != null && getZkDb().getDataTreeLastProcessedZxid() <= 0;
+        boolean goesOn = System.nanoTime() - began > PATIENCE.toNanos() && !leadsEmpty;
+        return goesOn ? super.containsQuorum(ids) : ids.containsAll(getVotingMembers().keySet());
+      }
+    };
+    return super.setQuorumVerifier(unanimous, writeToDisk);
+  }
+
+  /** Who has missed that election may have more than a log can take back: it gets a snapshot. */
+  @Override
+  public long getLastLoggedZxid() {
+    long last = super.getLastLoggedZxid();
+    boolean isLate = wasGuest && last < getQuorumVerifier().getVersion();
+    return isLate && getPeerState() == ServerState.FOLLOWING ? Math.min(last, 0) : last;
+  }
+}
