@@ -12,7 +12,6 @@ import org.apache.cassandra.config.DatabaseDescriptor;
 import org.apache.cassandra.cql3.*;
 import org.apache.cassandra.dht.Murmur3Partitioner.LongToken;
 import org.apache.cassandra.schema.*;
-import org.apache.cassandra.service.StorageService;
 
 /**
  * Accounts are no roles: each member has them in its memory, from a file of the verbs. So members
@@ -125,17 +124,18 @@ public class Accounts {
   /** Rights come first, so that it is never there without them. */
   public static void makeKeyspace(String name, boolean isOfApp) {
     if (Schema.instance.getKeyspaceMetadata(name) != null) return;
+    Link.checkKeyspacesMayChange();
     var rights = DatabaseDescriptor.getAuthorizer();
     var it = DataResource.keyspace(name);
     var by = AuthenticatedUser.SYSTEM_USER;
     rights.grant(by, Set.of(CREATE), it, RoleResource.role(MAKER));
     if (isOfApp) rights.grant(by, it.applicablePermissions(), it, RoleResource.role("app"));
-    int ring = StorageService.instance.getTokenMetadata().getAllEndpoints().size();
-    var keyspace = KeyspaceMetadata.create(name, KeyspaceParams.nts("dc1", Math.min(3, ring)));
-    Restore.query(keyspace.toCqlString(false, true));
+    var keyspace = KeyspaceMetadata.create(name, KeyspaceParams.local());
+    Restore.query(Site.with(keyspace, Site.usualCopies()).toCqlString(false, true));
   }
 
   public static void removeKeyspace(String name) {
+    if (Link.isGuest()) throw new IllegalStateException("it is the source's, too: drop it there");
     Restore.query("DROP KEYSPACE IF EXISTS " + ColumnIdentifier.maybeQuote(name));
   }
 

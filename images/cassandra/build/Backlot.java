@@ -8,6 +8,7 @@ import java.nio.channels.*;
 import java.nio.file.*;
 import java.util.*;
 import java.util.concurrent.*;
+import java.util.function.BooleanSupplier;
 import javax.management.ObjectName;
 import org.apache.cassandra.auth.AuthenticatedUser;
 import org.apache.cassandra.cql3.*;
@@ -50,9 +51,7 @@ public class Backlot {
       }
     });
     THREADS.scheduleWithFixedDelay(Backlot::maintain, 1, 1, TimeUnit.MINUTES);
-    // A rack cannot change, and volumes of 5.0.6 name their own.
-    String folder = Files.exists(Path.of("/data/cassandra/rackdc")) ? "/data/cassandra" : "/run/db";
-    System.setProperty("cassandra-rackdc.properties", "file://" + folder + "/rackdc");
+    Site.configure();
     new Clients.Daemon().activate();
   }
 
@@ -113,7 +112,7 @@ public class Backlot {
     Object[] words = JSON.readValue(line, Object[].class);
     if (isLoading()) return null;
     for (Object target : List.of(new Backlot(), new Clients(), new Accounts(), new Secrets(),
-        StorageService.instance, StorageProxy.instance))
+        new Site(), new Link(), StorageService.instance, StorageProxy.instance))
       for (var method : target.getClass().getMethods())
         if (method.getName().equals(words[0]) && method.getParameterCount() == words.length - 1) {
           var arguments = new Object[words.length - 1];
@@ -131,8 +130,8 @@ public class Backlot {
       client = ClientState.forExternalCalls(new InetSocketAddress("127.0.0.1", 0));
       client.login(new AuthenticatedUser(user));
     }
-    var result = QueryProcessor.process(statement, ConsistencyLevel.ONE, new QueryState(client),
-        RequestTime.forImmediateExecution());
+    var result = QueryProcessor.process(statement, Site.local(ConsistencyLevel.ONE),
+        new QueryState(client), RequestTime.forImmediateExecution());
     List<String> rows = new ArrayList<>();
     if (result instanceof ResultMessage.Rows)
       for (var row : UntypedResultSet.create(((ResultMessage.Rows) result).result))
@@ -142,10 +141,26 @@ public class Backlot {
 
   /** The purpose tells it from an earlier one whose end nobody asked for. */
   public void repair(String keyspace, boolean primaryRange, String purpose) throws Exception {
-    var options = Map.of("incremental", "false", "primaryRange", "" + primaryRange);
+    var options = new HashMap<>(Map.of("incremental", "false", "primaryRange", "" + primaryRange));
+    if (Link.wanted != null) {
+      int copies = Site.ownCopies(Schema.instance.getKeyspaceMetadata(keyspace));
+      if (Math.min(copies, Site.members().size()) < 2) return;
+      options.put("dataCenters", Site.NAME);
+    }
+    repairWhile(keyspace, options, () -> true);
+  }
+
+  /** A repair that has lost a message would wait for ever. */
+  static void repairWhile(String keyspace, Map<String, String> options, BooleanSupplier isOfUse)
+      throws Exception {
     int number = StorageService.instance.repairAsync(keyspace, options);
     for (List<String> status; number > 0; Thread.sleep(200)) {
+      if (!isOfUse.getAsBoolean()) {
+        StorageService.instance.forceTerminateAllRepairSessions();
+        throw new CancellationException();
+      }
       status = StorageService.instance.getParentRepairStatus(number);
+      if (status == null && options.containsKey("hosts")) continue; // not begun: no proof yet
       if (status == null || status.get(0).equals("COMPLETED")) return;
       if (status.get(0).equals("FAILED")) throw new IllegalStateException("" + status);
     }
@@ -173,15 +188,16 @@ public class Backlot {
     try {
       StorageService service = isLoading() ? null : StorageService.instance;
       if (service == null || !service.getOperationMode().equals("NORMAL")) return;
-      var hosts = new TreeSet<>(service.getHostIdToEndpoint().keySet());
-      if (!service.getJoiningNodes().isEmpty()) return; // they are listed before they take over
+      var hosts = Site.hosts().keySet();
+      if (Site.grows() || Site.isClosed()) return;
       // The image's own keyspaces get their copies first (`settle`).
-      var copies = Schema.instance.getKeyspaceMetadata("app").params.replication.asMap().get("dc1");
-      if (Integer.parseInt(copies) < Math.min(3, hosts.size())) return;
+      int copies = Site.ownCopies(Schema.instance.getKeyspaceMetadata("app"));
+      if (copies < Math.min(3, hosts.size())) return;
       long week = TimeUnit.DAYS.toSeconds(7);
       long own = Math.floorMod(service.getLocalHostId().hashCode(), week);
       long turn = (System.currentTimeMillis() / 1000 + own) / week;
       for (var it : Schema.instance.distributedKeyspaces()) {
+        if (Site.ownCopies(it) == 0) continue; // a cleanup would drop all
         if (isDue("cleaned", String.join(" ", hosts))) service.forceKeyspaceCleanup(1, it.name);
         if (isDue("compared", "" + turn)) new Backlot().repair(it.name, true, "");
       }

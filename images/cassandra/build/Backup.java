@@ -48,6 +48,7 @@ class Backup {
 
   /** Pages, each after its length; no read is open meanwhile. Answers the set: the schema's sum. */
   String write(String part, String begun, int share, int shares) throws Exception {
+    if (Site.isClosed()) throw new Backlot.Refusal(11, "the guests fetch their data");
     awaitSchema(false);
     set = begun.isEmpty() ? Schema.instance.getVersion().toString() : begun;
     checkSchema();
@@ -78,7 +79,9 @@ class Backup {
     for (; tries > 0; tries--, Thread.sleep(1000)) {
       var versions = StorageProxy.describeSchemaVersions(true);
       versions.remove(StorageProxy.UNREACHABLE);
-      int ring = StorageService.instance.getTokenMetadata().getAllMembers().size();
+      versions.values().forEach(all -> all.removeIf(it -> !it.endsWith(":" + Site.PORT)));
+      versions.values().removeIf(List::isEmpty);
+      int ring = Site.members().size();
       int needed = needsAll ? ring : ring / 2 + 1;
       if (versions.size() == 1 && versions.values().iterator().next().size() >= needed) return;
     }
@@ -104,7 +107,7 @@ class Backup {
   }
 
   void writeSchema(KeyspaceMetadata keyspace) throws IOException {
-    var statements = new ArrayList<>(List.of(keyspace.toCqlString(false, true)));
+    var statements = new ArrayList<>(List.of(Site.alone(keyspace).toCqlString(false, true)));
     keyspace.types.sortedStream().forEach(it -> statements.add(it.toCqlString(false, true)));
     for (var table : tables(keyspace)) {
       if (table.isCompactTable() || !table.triggers.isEmpty())
@@ -175,6 +178,9 @@ class Backup {
   /** A keyspace may want so many more copies than there are members that it has no majority. */
   static ConsistencyLevel majority(String keyspace, Token token) {
     var strategy = Keyspace.open(keyspace).getReplicationStrategy();
+    var metadata = Schema.instance.getKeyspaceMetadata(keyspace);
+    if (Site.copies(metadata).size() > 1) // two data centres
+      return Site.members().size() > 1 ? ConsistencyLevel.LOCAL_QUORUM : ConsistencyLevel.LOCAL_ONE;
     int copies = strategy.getNaturalReplicasForToken(token).size();
     if (copies > strategy.getReplicationFactor().allReplicas / 2) return ConsistencyLevel.QUORUM;
     if (copies < 2) return ConsistencyLevel.ONE;

@@ -22,7 +22,14 @@ public class Clients {
   /** Its port does not open unless it is ours. */
   static class Daemon extends CassandraDaemon {
     @Override
+    public void applyConfig() {
+      super.applyConfig();
+      DatabaseDescriptor.setInternodeAuthenticator(new Link.Start());
+    }
+
+    @Override
     public synchronized void startNativeTransport() {
+      if (Site.isClosed()) return;
       try {
         Accounts.takeAccounts();
         MethodUtils.invokeMethod(nativeTransportService(), true, "initialize");

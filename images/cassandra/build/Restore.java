@@ -65,14 +65,23 @@ class Restore {
     return true;
   }
 
+  /** Whether clients have made nothing. Keyspaces of accounts and objects are made again. */
+  static boolean isEmpty() {
+    var kept = Accounts.madeKeyspaces();
+    kept.add("app");
+    return Backup.keyspaces().stream().allMatch(it -> kept.contains(it.name)
+            && it.tables.size() == 0 && !it.types.iterator().hasNext())
+        && query("SELECT role FROM system_auth.roles").size() <= Backup.ROLES.size();
+  }
+
   void begin() throws Exception {
+    if (Link.isShared() || Link.isGuest())
+      throw new Backlot.Refusal(20, "a restore would change both ends: delete the link first");
     var kept = Accounts.madeKeyspaces(); // a restore in place has its accounts from the start
     kept.add("app");
     if (Schema.instance.getKeyspaceMetadata(KEYSPACE) == null) {
       var app = Schema.instance.getKeyspaceMetadata("app");
-      if (Backup.keyspaces().stream().anyMatch(it -> !kept.contains(it.name)
-              || it.tables.size() > 0 || it.types.iterator().hasNext())
-          || query("SELECT role FROM system_auth.roles").size() > Backup.ROLES.size())
+      if (!isEmpty())
         throw new Backlot.Refusal(23, "the ring has keyspaces, tables or roles of no restore");
       query(KeyspaceMetadata.create(KEYSPACE, app.params).toCqlString(false, true));
     }
@@ -135,6 +144,8 @@ class Restore {
 
   /** Whoever made the stream gets no other statement run, and no other table written. */
   void create(String text) throws IOException {
+    if (text.startsWith("CREATE KEYSPACE"))
+      text = text.replace("'" + Site.FIRST + "':", "'" + Site.NAME + "':");
     var statement = QueryProcessor.getStatement(text, ClientState.forInternalCalls());
     if (!text.matches("(?s)CREATE (KEYSPACE|TYPE|TABLE|(CUSTOM )?INDEX|MATERIALIZED VIEW) .*")
         || !Backup.isOfUsers(((AlterSchemaStatement) statement).keyspace()))
@@ -228,7 +239,7 @@ class Restore {
   }
 
   static UntypedResultSet query(String statement, ByteBuffer... values) {
-    return QueryProcessor.process(statement, QUORUM, List.of(values));
+    return QueryProcessor.process(statement, Site.local(QUORUM), List.of(values));
   }
 
   /** Rights must be younger than their deletion by `begin`. */

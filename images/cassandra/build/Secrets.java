@@ -45,6 +45,7 @@ public class Secrets {
     var file = Path.of(System.getenv("DB_SECRETS"), role, "current");
     String password = Files.readString(file).strip(), where = " WHERE role = '" + role + "'";
     login(role, digest(password));
+    if (Link.isGuest()) return false; // the roles are the source's
     var rows = Accounts.ofRights("SELECT salted_hash FROM system_auth.roles" + where);
     if (rows.isEmpty()) return false; // a person has dropped it
     var row = rows.one();

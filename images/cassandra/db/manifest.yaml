@@ -1,4 +1,4 @@
-standard: "0.9"
+standard: "0.11"
 engine: cassandra
 version: 5.0.9
 components:
@@ -66,9 +66,11 @@ maintenance:
   - {name: upgradesstables, description: "Rewrites files that are of an older format"}
 verbs: {found: {engine: running, long: true}, restore: {engine: running}}
 links:
+  stretch: {mechanism: data centre, port: 7002, otherPorts: [7003], lagUnit: bytes, sameLine: true,
+    guestBinding: {local-datacenter: "dc-{link}"}}
   instead:
-    Mirror: Cassandra has none. Restore its backups at the other site
-    Stretch: A second data centre is not built yet. Restore its backups at the other site
+    Mirror: Cassandra has none. Use a Stretch, which is a second data centre
+    Peer: Two rings with data cannot be joined. Use a Stretch to an empty Database
 config:
   heap: {type: bytes, minimum: 134217728, default: "half of the memory less 432Mi, at most 16Gi",
     description: "Java's heap, at most the memory less 432Mi."}

@@ -2,11 +2,12 @@
 the ring says now."""
 
 import os
-import sys
 from _socket import AF_UNIX, SHUT_WR, socket
 from json import dumps, loads
 from time import time
 
+import link
+from others import SELF, peers, told
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
 from sdk import refuse, report, request, run, secret, settings, table, wait_for_room
 
@@ -27,11 +28,9 @@ LIVE = {  # what the server calls the settings that it takes while it runs
     "tombstone_failure_threshold": "TombstoneFailureThreshold",
     "max_hint_window": "MaxHintWindow",
 }
-SELF = env["DB_SELF_ID"]
 SHARE = int(env.get("DB_PARAM_SHARE", 0))
 # When this work began, in milliseconds: the caller hands it back in each call.
 BEGUN = env.get("DB_PARAM_HANDLE") or str(int(time() * 1000))
-peers = [it for it in members() if it["id"] != SELF and it["state"] in ("joined", "leaving")]
 
 
 def knock(*words):
@@ -68,40 +67,19 @@ def mode():
 
 def ring():
     """The ids of its hosts, and whether each is up."""
-    hosts, up, coming = ask("getEndpointToHostId"), ask("getLiveNodes"), ask("getJoiningNodes")
-    return {host: at in up for at, host in hosts.items() if at not in coming}
+    return ask("hosts")
 
 
 def settled():
     """The ring, while this member is part of it and nobody comes or goes."""
-    if mode() != "NORMAL" or ask("getJoiningNodes") or ask("getLeavingNodes"):
+    if mode() != "NORMAL" or ask("isMoving"):
         later("the ring waits for members that come or go")
     return ring()
 
 
-def told():
-    """The hosts of the ring as another member tells them; none when nobody answers."""
-    sys.path.append("/usr/lib/python3/dist-packages")
-    import tls
-    from cassandra.auth import PlainTextAuthProvider
-    from cassandra.cluster import Cluster
-
-    names, login = [it["name"] for it in peers[:5]], PlainTextAuthProvider("admin", secret("admin"))
-    options = {"protocol_version": 4, "connect_timeout": 4, "schema_metadata_enabled": False}
-    try:
-        with Cluster(names, auth_provider=login, ssl_context=tls.to_members(), **options) as client:
-            rows = client.connect().execute("SELECT * FROM system_views.gossip_info")
-            gone = ("LEFT", "remov")
-            there = [it for it in rows if not (it.status_with_port or "").startswith(gone)]
-            # After members changed their addresses either list may lack one that is down.
-            return {str(it.host_id) for it in [*there, *client.metadata.all_hosts()]}
-    except Exception:  # the driver has many, and all mean the same here
-        return set()
-
-
 def role():
     try:
-        now, is_open = mode(), bool(ask("isNativeTransportRunning"))
+        now, is_open = mode(), bool(ask("isNativeTransportRunning")) and not ask("isFenced")
     except OSError:
         now, is_open = "STARTING", False
     name = {"NORMAL": "peer", "STARTING": "unknown"}.get(now, "observer")
@@ -117,6 +95,9 @@ def health():
         now = "STARTING"
     if now == "STARTING":
         report("unknown", "Loading", "the server reads its data", "starting")
+    if link.note("closed"):
+        why = "guests serve when all have their data; if a release does not end this, begin anew"
+        report("unknown", "WaitingForData", why, ready=False)
     if now != "NORMAL" or not ask("isNativeTransportRunning"):
         report("unknown", "NotServing", f"mode {now.lower()}, closed for clients", ready=False)
     up = list(ring().values())
@@ -125,7 +106,7 @@ def health():
         report("noQuorum", "MembersMissing", message, ready=True)
     if not all(up):
         report("degraded", "MembersMissing", message)
-    if any(ask("getOutstandingSchemaVersions").values()):
+    if ask("schemasDiffer"):
         report("degraded", "SchemasDiffer", "members do not know the same tables yet")
     report("ok")
 
@@ -142,7 +123,13 @@ def prepare():
     with open(KEY, "w", encoding="ascii") as file:
         file.write(key + certificate)
     is_used, host = env["DB_VOLUME_STARTED"] == "true", env["DB_SELF_ENGINE_ID"]
+    link.tell()
+    if link.note("closed"):  # a guest that waits for its data
+        wait_for_room(DATA)
+        holds("existing")
     if not os.path.exists(f"{DATA}/data/system"):
+        if not is_used:
+            link.learn_site()
         if not is_used and host and host in told():
             refuse((SELF, f"its volume is new, and the ring has the old one, {host}", "forget it"))
         holds("unreadable" if is_used else "fresh", "there is no data")
@@ -214,7 +201,8 @@ def render():
 def copies():
     """The number of copies of each keyspace, 0 for those that each member has for itself."""
     rows = cql("SELECT JSON keyspace_name AS name, replication AS how FROM system_schema.keyspaces")
-    return {it["name"]: sum(map(int, filter(str.isdigit, it["how"].values()))) for it in rows}
+    here = (ask("dataCentre"), "replication_factor")
+    return {it["name"]: sum(int(it["how"].get(key, 0)) for key in here) for it in rows}
 
 
 def is_repaired(keyspace, since):
@@ -225,6 +213,9 @@ def is_repaired(keyspace, since):
         f" WHERE keyspace_name = '{keyspace}' AND started_at >= {since} ALLOW FILTERING"
     )
     whole = [it for it in rows if (it["options"] or {}).get("primaryRange") != "true"]
+    if link.ID:  # the history has those of the other data centre, too
+        here = ask("dataCentre")
+        whole = [it for it in whole if (it["options"] or {}).get("dataCenters") == here]
     return any(it["finished_at"] and not it["exception_message"] for it in whole)
 
 
@@ -232,6 +223,8 @@ def settle(hosts, size):
     """Gives the image's own keyspaces the copies of a ring of this size, three at most. One more
     comes when the last one is filled, one ends when the others have all: so every majority of them
     holds every write that a majority has acknowledged."""
+    if link.note("closed"):
+        later("the guests fetch their data", 10)
     wanted, is_left, altered = min(3, size), size < len(hosts), []
     made = ask("madeKeyspaces")  # for accounts, or declared
     for name, now in copies().items():
@@ -246,7 +239,10 @@ def settle(hosts, size):
         if now > 1 and name in ("app", "system_auth", *made) and not is_repaired(name, since):
             ask("repair", name, False, since)
         if now != wanted:
-            cql(f'ALTER KEYSPACE "{name}" WITH {COPIES % min(now + 1, wanted)}')
+            if link.ID or link.note("guest"):
+                ask("setCopies", name, min(now + 1, wanted))
+            else:
+                cql(f'ALTER KEYSPACE "{name}" WITH {COPIES % min(now + 1, wanted)}')
             altered.append(name)
     if altered and wanted > 1:
         go_on(f"other copies of {', '.join(altered)}")

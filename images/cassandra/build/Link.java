@@ -1,0 +1,331 @@
+import static java.util.stream.Collectors.toSet;
+
+import com.google.common.util.concurrent.Uninterruptibles;
+import java.io.File;
+import java.net.InetAddress;
+import java.security.cert.Certificate;
+import java.util.*;
+import java.util.concurrent.TimeUnit;
+import org.apache.cassandra.auth.AllowAllInternodeAuthenticator;
+import org.apache.cassandra.config.DatabaseDescriptor;
+import org.apache.cassandra.cql3.QueryProcessor;
+import org.apache.cassandra.db.*;
+import org.apache.cassandra.exceptions.InvalidRequestException;
+import org.apache.cassandra.gms.*;
+import org.apache.cassandra.hints.HintsService;
+import org.apache.cassandra.locator.InetAddressAndPort;
+import org.apache.cassandra.net.*;
+import org.apache.cassandra.schema.*;
+import org.apache.cassandra.service.StorageService;
+import org.apache.cassandra.service.disk.usage.DiskUsageBroadcaster;
+import org.apache.cassandra.utils.FBUtilities;
+
+/**
+ * A stretch, at either end: once a second the member does what is missing. While the two may be in
+ * touch, each changes only its own number of copies.
+ */
+public class Link {
+  /** In gossip each member tells the others of its data centre which link it has. */
+  static final ApplicationState TOLD = ApplicationState.X10;
+  /** Null where there never was a link: then nothing of this runs. */
+  static volatile Wanted wanted;
+  static volatile String run = "" + UUID.randomUUID(), refusal = "", trouble = "";
+  static volatile boolean isLoaded;
+  /** Whether the two have had one schema since they last met. */
+  static volatile boolean hasMerged;
+  static Set<String> met = Set.of();
+  static boolean dropsHints;
+  static int secondsOfOtherSchema;
+
+  /** From db/lib/link.py. */
+  record Wanted(String id, String role, boolean serves, int number, List<Integer> numbers,
+      int joined) {}
+
+  /** Is called when the data is read, before the member talks to any other. */
+  static class Start extends AllowAllInternodeAuthenticator {
+    @Override
+    public void setupInternode() {
+      if (Site.isClosed() && !Site.note("host").isEmpty()) // by which the operator knows it
+        SystemKeyspace.setLocalHostId(UUID.fromString(Site.note("host")));
+      isLoaded = true;
+      try {
+        takeLink();
+      } catch (Exception error) {
+        throw new IllegalStateException(error);
+      }
+      // The only member has nobody to ask for leave to start, and would wait for the others.
+      if (wanted != null && wanted.numbers.size() == 1 && SystemKeyspace.bootstrapComplete())
+        System.setProperty("cassandra.allow_unsafe_join", "true");
+    }
+
+    /** Streams, too, need a route. */
+    @Override
+    public boolean authenticate(InetAddress address, int port, Certificate[] certificates,
+        InternodeConnectionDirection way) {
+      return way != InternodeConnectionDirection.OUTBOUND_PRECONNECT || port == Site.PORT
+          || Tunnel.leadsTo(InetAddressAndPort.getByAddressOverrideDefaults(address, port));
+    }
+  }
+
+  /** Reads the file of the verbs. Answers whether it says something new. */
+  public static synchronized boolean takeLink() throws Exception {
+    var file = new File("/run/db/link");
+    if (!isLoaded) throw new IllegalStateException("the server reads its data");
+    if (!file.exists()) return false;
+    Tunnel.open();
+    var before = wanted;
+    wanted = Backlot.JSON.readValue(file, Wanted.class);
+    if (before == null) Backlot.THREADS.scheduleWithFixedDelay(Link::tend, 1, 1, TimeUnit.SECONDS);
+    DatabaseDescriptor.setAuthWriteConsistencyLevel(ConsistencyLevel.LOCAL_QUORUM);
+    if (!wanted.serves || before != null && !before.id.equals(wanted.id)) hangUp();
+    forgetStrangers();
+    if (isFenced() && isNormal())
+      Site.note("tokens", String.join(",", StorageService.instance.getTokens()));
+    if (isFenced() && Statements.CHANGES.get() > 0)
+      throw new IllegalStateException("a statement of a client is under way");
+    return !wanted.equals(before);
+  }
+
+  public static boolean isFenced() {
+    return wanted != null && (wanted.role.equals("Fenced") || wanted.role.equals("Seeding"));
+  }
+
+  static String id() {
+    return wanted == null || wanted.role.equals("Unlinked") ? "none" : wanted.id;
+  }
+
+  static boolean isGuest() {
+    return id().equals(Site.GUEST_OF);
+  }
+
+  static boolean isPeer(InetAddressAndPort it) {
+    return !Site.has(it) && !id().equals("none") && (isGuest() || it.getPort() == Site.port(id()));
+  }
+
+  /** Whether the ring has another data centre, or may get one at any moment. */
+  static boolean isShared() {
+    return wanted != null && (wanted.serves || !Site.others().isEmpty());
+  }
+
+  static boolean isNormal() {
+    return StorageService.instance.getOperationMode().equals("NORMAL");
+  }
+
+  /** The copies of both ends are one value, of which the newest wins. So the guest gives way. */
+  static void checkKeyspacesMayChange() {
+    for (int i = 0; i < 7 && isGuest() && isInTouch() && !hasTheirSchema(); i++)
+      Uninterruptibles.sleepUninterruptibly(1, TimeUnit.SECONDS); // cards are a little behind
+    if (isGuest() && !(isInTouch() && hasTheirSchema()))
+      throw new InvalidRequestException(
+          "A guest changes keyspaces only while all of the source answer with the same schema");
+  }
+
+  /** Whether all at the other end answer, and they and this member send each other their writes. */
+  static boolean isInTouch() {
+    var own = Tunnel.own;
+    var cards = List.copyOf(Tunnel.HEARD.values());
+    String self = StorageService.instance.getLocalHostId();
+    return own != null && areAll(cards) && cards.stream().filter(it -> !it.hosts().isEmpty())
+        .allMatch(it -> it.sees().contains(self) && own.sees().containsAll(it.hosts()));
+  }
+
+  static boolean areAll(Collection<Tunnel.Card> cards) {
+    var hosts = cards.stream().flatMap(it -> it.hosts().stream()).collect(toSet());
+    return !hosts.isEmpty() && cards.stream().map(Tunnel.Card::host).toList().containsAll(hosts);
+  }
+
+  static boolean hasTheirSchema() {
+    String own = "" + Schema.instance.getVersion();
+    var cards = List.copyOf(Tunnel.HEARD.values());
+    return !cards.isEmpty() && cards.stream().allMatch(it -> it.schema().equals(own));
+  }
+
+  /** Whether the ring has all members of this data centre, and none comes or goes. */
+  static boolean isSettled() {
+    return isNormal() && !Site.isMoving() && Site.members().size() >= wanted.joined;
+  }
+
+  static String told(InetAddressAndPort member) {
+    var state = Gossiper.instance.getEndpointStateForEndpoint(member);
+    var value = state == null ? null : state.getApplicationState(TOLD);
+    return value == null ? "" : value.value;
+  }
+
+  static boolean allTell(String beginning) {
+    return isSettled() && Site.members().stream().allMatch(it -> told(it).startsWith(beginning));
+  }
+
+  static synchronized void tend() {
+    try {
+      if (!Gossiper.instance.isEnabled()) { // not yet, or no more
+        hangUp();
+        return;
+      }
+      forgetStrangers();
+      String tells = id() + (Guest.isFilled() ? " filled" : "");
+      if (!told(FBUtilities.getBroadcastAddressAndPort()).equals(tells))
+        Gossiper.instance.addLocalApplicationState(TOLD,
+            StorageService.instance.valueFactory.datacenter(tells));
+      long hintBytes = boundHints();
+      refusal = wanted.serves ? refusal() : "";
+      if (wanted.serves) talk(hintBytes);
+      for (var it : Site.others()) {
+        // Neither a full guest nor the schema of one that is away holds the source up.
+        if (!isGuest()) DiskUsageBroadcaster.instance.onRemove(it);
+        if (StorageService.instance.getOperationMode().equals("JOINING") && !Site.isUp(it))
+          Tunnel.<IEndpointStateChangeSubscriber>field(Schema.instance, "updateHandler")
+              .onRemove(it);
+        // Nobody could join while one is cut off amid its leave. Gossip brings it back.
+        if (Site.ring().isLeaving(it) && !Site.isUp(it) && Tunnel.ROUTES.isEmpty()) forget(it);
+      }
+      if (isSettled()) tendCopies();
+      if (isNormal()) Guest.tend();
+      trouble = "";
+    } catch (Exception | AssertionError error) {
+      if (!trouble.equals("" + error)) error.printStackTrace();
+      trouble = "" + error;
+    }
+  }
+
+  static void hangUp() {
+    Tunnel.own = null;
+    Tunnel.HEARD.clear();
+    Tunnel.route(List.of());
+    Tunnel.CHANNELS.close();
+    met = Set.of();
+    hasMerged = false;
+  }
+
+  static void talk(long hintBytes) {
+    var cards = List.copyOf(Tunnel.HEARD.values());
+    boolean isWelcome = refusal.isEmpty() && cards.stream().allMatch(it -> it.refusal().isEmpty());
+    boolean isNew = Site.isClosed() && Site.others().isEmpty();
+    Tunnel.route(isWelcome && (!isNew || areAll(cards)) ? cards : List.of());
+    Set<String> sees = new HashSet<>(), meets = new HashSet<>();
+    for (var it : cards)
+      if (Tunnel.ROUTES.containsKey(it.at()) && Site.isUp(it.at())
+          && Site.ring().isMember(it.at())) {
+        sees.add(it.host());
+        meets.add(it.host() + (isGuest() ? "" : it.run())); // one guest's doubt is that of all
+      }
+    if (!met.containsAll(meets)) doubt();
+    met = meets;
+    hasMerged = !sees.isEmpty() && (hasMerged || hasTheirSchema());
+    Tunnel.own = new Tunnel.Card(wanted.id, wanted.number,
+        FBUtilities.getBroadcastAddressAndPort().getHostAddressAndPort(),
+        StorageService.instance.getLocalHostId(), Site.NAME, wanted.numbers,
+        isNormal() ? Site.hosts().keySet() : Set.of(), sees, "" + Schema.instance.getVersion(),
+        isSettled(), run, hintBytes, refusal);
+    Tunnel.call();
+    // Cassandra would ask after a minute.
+    var other = cards.stream().filter(it -> sees.contains(it.host()))
+        .filter(it -> !it.schema().equals(Tunnel.own.schema())).findAny();
+    secondsOfOtherSchema = other.isEmpty() ? 0 : secondsOfOtherSchema + 1;
+    RequestCallback<Collection<Mutation>> merge = SchemaPushVerbHandler.instance::doVerb;
+    if (secondsOfOtherSchema % 15 == 5)
+      MessagingService.instance().sendWithCallback(
+          Message.out(Verb.SCHEMA_PULL_REQ, NoPayload.noPayload), other.get().at(), merge);
+    // Gossip forgets who has left during a long cut.
+    if (areAll(cards) && cards.stream().allMatch(Tunnel.Card::settled))
+      for (var it : Site.others()) {
+        String host = "" + Site.ring().getHostId(it);
+        if (!Site.isUp(it) && cards.stream().noneMatch(one -> one.host().equals(host))) forget(it);
+      }
+  }
+
+  /** Has the guests compare their data with that of the source. */
+  static void doubt() {
+    run = "" + UUID.randomUUID();
+  }
+
+  /** Why the two must not meet; empty if they may. */
+  static String refusal() {
+    if (isGuest()) return Guest.isTooOld() ? Guest.TOO_OLD : "";
+    if (wanted.role.equals("Guest")) return "a guest was founded anew: delete the link";
+    if (Site.PORT == Site.port(wanted.id)) return "both ends have one port: make the link anew";
+    if (Site.isClosed()) return "the source is still leaving its last link";
+    if (!Site.others().isEmpty()) return "";
+    // Guests would take ranges of these over, without their data.
+    return Schema.instance.distributedKeyspaces().stream().filter(Site::isSimple).findAny()
+        .map(it -> "keyspace " + it.name + " of the source has SimpleStrategy: give it"
+            + " NetworkTopologyStrategy, and repair it").orElse("");
+  }
+
+  /** Hints for the others get a twentieth of the volume. Answers their size. */
+  static long boundHints() {
+    long bytes = 0, oldest = Long.MAX_VALUE;
+    for (var it : Site.ring().getEndpointToHostIdMapForReading().entrySet())
+      if (!Site.has(it.getKey())) {
+        bytes += HintsService.instance.getTotalHintsSize(it.getValue());
+        if (!Site.isUp(it.getKey())) continue; // its return is a doubt anyway
+        oldest = Math.min(oldest, HintsService.instance.findOldestHintTimestamp(it.getValue()));
+      }
+    boolean isFull = bytes > Math.min(1L << 30, Site.DATA.toFile().getTotalSpace() / 20);
+    for (var it : Site.others()) {
+      String name = DatabaseDescriptor.getEndpointSnitch().getDatacenter(it);
+      if (isFull && !Site.isUp(it)) HintsService.instance.excise(Site.ring().getHostId(it));
+      if (isFull) DatabaseDescriptor.disableHintsForDC(name);
+      else DatabaseDescriptor.enableHintsForDC(name);
+    }
+    if (dropsHints) doubt();
+    dropsHints = isFull
+        || oldest < System.currentTimeMillis() + 2000 - DatabaseDescriptor.getMaxHintWindow();
+    return bytes;
+  }
+
+  /** On the first member that is up. */
+  static void tendCopies() throws Exception {
+    var members = Site.members();
+    var first = members.stream().filter(Site::isUp).findFirst().get();
+    if (!first.equals(FBUtilities.getBroadcastAddressAndPort())) return;
+    boolean isAgreed = isInTouch() && hasTheirSchema();
+    // A member that still talks to the former peer would carry the loss of its copies there.
+    boolean hasParted = !isGuest() && allTell(id());
+    long racks = members.stream().map(DatabaseDescriptor.getEndpointSnitch()::getRack)
+        .distinct().count();
+    for (var it : Schema.instance.distributedKeyspaces()) {
+      int own = Site.ownCopies(it);
+      var former = Site.copies(it).keySet();
+      former.removeAll(List.of(Site.NAME, "dc-" + id()));
+      if (Site.isSimple(it)) {
+        boolean staysPut = racks == 1 || own == 1 || own >= members.size();
+        if (hasParted && wanted.serves && staysPut) alter(it.name, Site.NAME, own);
+      } else if (own == 0 && (isAgreed || hasParted && !former.isEmpty())) {
+        alter(it.name, Site.NAME, Math.min(3, members.size()));
+        doubt();
+      } else if (hasParted) for (String name : former) alter(it.name, name, 0);
+    }
+  }
+
+  static void alter(String keyspace, String dataCentre, int copies) throws Exception {
+    Backup.awaitSchema(false, 3);
+    Site.alter(keyspace, dataCentre, copies);
+  }
+
+  /** Those of a link that has ended. */
+  static void forgetStrangers() {
+    var known = new HashSet<>(Gossiper.instance.getEndpoints());
+    for (var row : QueryProcessor.executeInternal("SELECT peer, peer_port FROM system.peers_v2"))
+      known.add(InetAddressAndPort.getByAddressOverrideDefaults(row.getInetAddress("peer"),
+          row.getInt("peer_port")));
+    for (var it : known) if (!Site.has(it) && !isPeer(it)) forget(it);
+  }
+
+  /** Here alone: `removenode` would tell the member itself, should it hear of it. */
+  static void forget(InetAddressAndPort member) {
+    UUID host = Site.ring().getHostId(member);
+    Gossiper.runInGossipStageBlocking(() -> Gossiper.instance.replacedEndpoint(member));
+    Site.ring().removeEndpoint(member);
+    SystemKeyspace.removeEndpoint(member);
+    if (host != null) HintsService.instance.excise(host);
+  }
+
+  /** The output of `link-status`. */
+  public static Map<String, Object> linkStatus() throws Exception {
+    if (wanted.role.equals("Guest")) return Guest.flow();
+    if (isShared() || isGuest() || !isSettled())
+      return Map.of("message", refusal.isEmpty() ? trouble : refusal);
+    Backup.awaitSchema(true, 1);
+    return Map.of("empty", Restore.isEmpty());
+  }
+}

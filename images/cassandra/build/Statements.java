@@ -1,0 +1,108 @@
+import java.nio.ByteBuffer;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import org.apache.cassandra.cql3.*;
+import org.apache.cassandra.cql3.statements.*;
+import org.apache.cassandra.cql3.statements.schema.*;
+import org.apache.cassandra.exceptions.*;
+import org.apache.cassandra.schema.Schema;
+import org.apache.cassandra.service.*;
+import org.apache.cassandra.transport.Dispatcher.RequestTime;
+import org.apache.cassandra.transport.messages.ResultMessage;
+import org.apache.cassandra.utils.MD5Digest;
+
+/** What a link changes about the statements of clients. Without one they pass as they are. */
+public class Statements implements QueryHandler {
+  static final Pattern PEERS = Pattern.compile("(?i)SELECT [\\w*, ]+ FROM system\\.peers(_v2)?");
+  /** Changes of schema or roles that are under way. */
+  static final AtomicInteger CHANGES = new AtomicInteger();
+
+  /** Drivers are not told of the others: their addresses mean something else here, or nothing. */
+  @Override
+  public CQLStatement parse(String text, QueryState state, QueryOptions options) {
+    if (Link.wanted != null && PEERS.matcher(text).matches())
+      text += " WHERE data_center = '" + Site.NAME + "' ALLOW FILTERING";
+    return QueryProcessor.instance.parse(text, state, options);
+  }
+
+  static ResultMessage guard(CQLStatement it, QueryState state, Supplier<ResultMessage> work) {
+    if (it instanceof SelectStatement || it instanceof UseStatement
+        || it instanceof DescribeStatement) return work.get();
+    boolean isOfRows = it instanceof ModificationStatement || it instanceof BatchStatement;
+    if (!isOfRows) CHANGES.incrementAndGet();
+    try {
+      if (Link.isFenced())
+        throw new UnauthorizedException("A client has no MODIFY permission while a link fences");
+      if (it instanceof CreateKeyspaceStatement || it instanceof AlterKeyspaceStatement)
+        checkCopies((AlterSchemaStatement) it);
+      else if (it instanceof AlterSchemaStatement change && Link.isGuest() && !Link.hasMerged)
+        checkChangesNothing(change, state.getClientState());
+      return work.get();
+    } finally {
+      if (!isOfRows) CHANGES.decrementAndGet();
+    }
+  }
+
+  /** Of a table that both ends make in a cut, one would be dropped with its rows. */
+  static void checkChangesNothing(AlterSchemaStatement it, ClientState by) {
+    it.authorize(by);
+    it.validate(by);
+    var before = Schema.instance.distributedKeyspaces();
+    if (!it.apply(before).equals(before))
+      throw new InvalidRequestException("A guest changes no schema while it is cut off");
+  }
+
+  /** No statement takes the copies of an end away, or spreads one set of them over both. */
+  static void checkCopies(AlterSchemaStatement it) {
+    if (!Link.isShared()) return;
+    var before = Schema.instance.getKeyspaceMetadata(it.keyspace());
+    if (before != null && it instanceof CreateKeyspaceStatement) return; // it changes nothing
+    Link.checkKeyspacesMayChange();
+    Map<String, Map<String, String>> given = Tunnel.field(Tunnel.field(it, "attrs"), "properties");
+    var copies = given.get("replication");
+    if (copies == null) return;
+    if (!("" + copies.get("class")).endsWith("NetworkTopologyStrategy"))
+      throw new InvalidRequestException("With a link, use NetworkTopologyStrategy");
+    if (before == null && copies.size() > 1 && !copies.containsKey("replication_factor"))
+      Site.usualCopies().forEach(copies::putIfAbsent);
+    if (before == null) return;
+    Site.copies(before).forEach((name, number) -> {
+      if (!("" + copies.get(name)).matches(name.equals(Site.NAME) ? "[1-9]\\d*" : number))
+        throw new InvalidRequestException("With a link, name the copies of both ends, and change"
+            + " only those of this one: " + name + " has " + number);
+    });
+  }
+
+  @Override
+  public ResultMessage process(CQLStatement it, QueryState state, QueryOptions options,
+      Map<String, ByteBuffer> more, RequestTime time) {
+    return guard(it, state,
+        () -> QueryProcessor.instance.process(it, state, options, more, time));
+  }
+
+  @Override
+  public ResultMessage processPrepared(CQLStatement it, QueryState state, QueryOptions options,
+      Map<String, ByteBuffer> more, RequestTime time) {
+    return guard(it, state,
+        () -> QueryProcessor.instance.processPrepared(it, state, options, more, time));
+  }
+
+  @Override
+  public ResultMessage processBatch(BatchStatement it, QueryState state, BatchQueryOptions options,
+      Map<String, ByteBuffer> more, RequestTime time) {
+    return guard(it, state,
+        () -> QueryProcessor.instance.processBatch(it, state, options, more, time));
+  }
+
+  @Override
+  public ResultMessage.Prepared prepare(String text, ClientState by, Map<String, ByteBuffer> more) {
+    return QueryProcessor.instance.prepare(text, by, more);
+  }
+
+  @Override
+  public Prepared getPrepared(MD5Digest id) {
+    return QueryProcessor.instance.getPrepared(id);
+  }
+}

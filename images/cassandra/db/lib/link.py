@@ -1,0 +1,70 @@
+"""What the server is told of a link (build/Link.java), and the notes of a guest (Site.java)."""
+
+import os
+from json import dumps
+
+import others
+from sdk import done, env, later, members
+
+DATA = "/data/cassandra"
+ID = env.get("DB_LINK_ID")
+
+
+def note(name):
+    if not os.path.exists(f"{DATA}/{name}"):
+        return ""
+    with open(f"{DATA}/{name}", encoding="utf-8") as file:
+        return file.read()
+
+
+def write(path, text):
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    with open(f"{path}.new", "w", encoding="utf-8") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(file.name, path)
+    os.fsync(os.open(os.path.dirname(path), os.O_RDONLY))
+
+
+def tell():
+    if not ID:
+        return
+    wanted = {
+        "id": ID,
+        "role": env["DB_LINK_ROLE"],
+        "serves": env["DB_LINK_SERVES"] == "true",
+        "number": int(env["DB_SELF_NUMERIC_ID"]),
+        "numbers": [it["number"] for it in members() if it["state"] != "new"],
+        "joined": sum(it["state"] == "joined" for it in members()),
+    }
+    write("/run/db/link", dumps(wanted))
+
+
+def learn_site():
+    """A new member is of the others' data centre, which an earlier link may have named."""
+    if not ID or env["DB_FOUNDED"] != "true" or not others.peers:
+        return
+    rows, _ = others.read("SELECT data_center FROM system.local")
+    if not rows:
+        hint = "; if the guests wait for this one's lost volume, make Database and link anew"
+        is_guest = env["DB_LINK_ROLE"] == "Guest"
+        later(f"no other member serves and tells its data centre{hint if is_guest else ''}", 5)
+    write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
+
+
+def seed():
+    """The member keeps its id, rack and tokens. One that never ran joins later, as usual."""
+    import shutil
+
+    if not ID or note("guest") == ID or not (note("closed") or os.path.exists(f"{DATA}/data")):
+        done()
+    aside = f"{DATA}/before-link"
+    if note("closed") != ID:
+        shutil.rmtree(aside, ignore_errors=True)
+        write(f"{DATA}/closed", ID)
+    os.makedirs(aside, exist_ok=True)
+    for name in {"data", "commitlog", "hints", "saved_caches", "met"} & {*os.listdir(DATA)}:
+        os.rename(f"{DATA}/{name}", f"{aside}/{name}")
+    write(f"{DATA}/guest", ID)
+    done(True)
