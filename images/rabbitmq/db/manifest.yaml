@@ -1,4 +1,4 @@
-standard: "0.9"
+standard: "0.11"
 engine: rabbitmq
 version: 3.10.8
 components:
@@ -74,8 +74,10 @@ security: {uid: 10001}
 backup: {methods: [{name: messages, consistency: perShard, containsSecrets: false}]}
 verbs: {found: {engine: running, long: true}, pre-stop: {timeoutSeconds: 60}}
 links:
+  peer: {mechanism: exchange federation, port: 5673, lagUnit: messages, selects: exchanges}
   instead:
-    Mirror: Federation is not built yet. Let applications publish to both
+    Mirror: RabbitMQ cannot copy what was consumed. Use Peer, and limit the stand-by's queues.
+    Stretch: A cluster of RabbitMQ needs a local network. Use Peer.
 config:
   vm_memory_high_watermark.absolute: {type: bytes, apply: live, minimum: 201326592,
     default: three fifths of the memory,

@@ -13,6 +13,7 @@ boot() ->
     {ok, _} = application:ensure_all_started(ssl),
     backlot_tls:take(backlot_tls:stage()),
     backlot_accounts:boot("/run/db/accounts"),
+    backlot_federation:boot(),
     {ok, _} = application:ensure_all_started(rabbitmq_prelaunch),
     is_member() andalso rabbit:boot().
 
@@ -151,6 +152,7 @@ handle(join, Request) ->
         rabbit:is_running() orelse begin
             % An earlier attempt was cut off. No client saw that broker, but queues may count on it.
             IsKnown andalso erpc:call(Peer, ?MODULE, drop, [node(), false]),
+            backlot_federation:expect(Request),
             start_blank([Peer])
         end,
         % Read from the peer: a broker that is not listed there is alone.
@@ -237,6 +239,11 @@ handle(object, #{<<"params">> := Params}) ->
     serving(),
     {IsChanged, Output} = backlot_objects:act(Params),
     done(IsChanged, Output);
+handle('link-apply', Request) ->
+    backlot_federation:expect(Request),  % also for a broker that has paused
+    serving(),
+    done(backlot_link:take(Request));
+handle('link-status', Request) -> serving(), done(false, backlot_link:status(Request));
 handle(role, _) ->
     IsWritable = is_member() andalso rabbit:is_running() andalso rabbit_alarm:get_alarms() =:= [],
     done(false, #{role => peer, writable => IsWritable});

@@ -12,8 +12,8 @@
 -include_lib("rabbit_common/include/rabbit.hrl").
 
 boot(File) ->
-    Backends = [{auth_backends, [{backlot_secrets, rabbit_auth_backend_internal}, ?MODULE]}],
-    ok = application:set_env([{rabbit, Backends}], [{persistent, true}]),
+    Backends = [backlot_door, {backlot_secrets, rabbit_auth_backend_internal}, ?MODULE],
+    ok = application:set_env([{rabbit, [{auth_backends, Backends}]}], [{persistent, true}]),
     persistent_term:put(?MODULE, rights(read(File))).
 
 %% The verb: whether anything has changed, and the refusals.

@@ -42,13 +42,14 @@ definitions() ->
     % Streams first: while a copy is loaded, queues may already send dead letters to them.
     {Streams, Others} = lists:partition(
         fun(Q) -> amqqueue:get_type(Q) =:= rabbit_stream_queue end,
-        [Q || Q <- All(rabbit_durable_queue), amqqueue:get_exclusive_owner(Q) =:= none]),
+        [Q || Q <- All(rabbit_durable_queue), amqqueue:get_exclusive_owner(Q) =:= none,
+              not backlot_link:owns(Q)]),
     Queues = Streams ++ Others,
     Exchanges = [X || X = #exchange{name = #resource{name = <<_, _/binary>>}}
-                          <- All(rabbit_exchange)],
+                          <- All(rabbit_exchange), not backlot_link:owns(X)],
     Kept = maps:from_keys([X#exchange.name || X <- Exchanges] ++
                           lists:map(fun amqqueue:get_name/1, Queues), true),
-    Parameters = All(rabbit_runtime_parameters),
+    Parameters = lists:flatmap(fun backlot_link:without/1, All(rabbit_runtime_parameters)),
     Own = [<<"policy">>, <<"operator_policy">>, <<"vhost-limits">>],
     {[{vhost, vhost:get_name(V), maps:update_with(tags, Texts, [], vhost:get_metadata(V))}
       || V <- All(rabbit_vhost)] ++

@@ -4,7 +4,7 @@
 %% member, start or import of definitions can bring an older password back.
 -module(backlot_secrets).
 -behaviour(rabbit_authn_backend).
--export([user_login_authentication/2, check/3, store/1]).
+-export([user_login_authentication/2, check/3, read/1, store/1]).
 -include_lib("rabbit_common/include/rabbit.hrl").
 -define(USERS, rabbit_auth_backend_internal).
 

@@ -1,0 +1,73 @@
+%% A plugin that brings RabbitMQ's federation with it, on the members of a linked cluster only.
+%%
+%% Invariant: such a member has it before clients come. Without it, publishing to an exchange that
+%% the peer has bound would fail.
+-module(backlot_federation).
+-behaviour(rabbit_runtime_parameter).
+-export([boot/0, want/1, expect/1, start/0, install/0]).
+-export([validate/5, notify/5, notify_clear/4, init/1, handle_event/2, handle_info/2]).
+-include("backlot_link.hrl").
+-define(MARK, "/data/rabbitmq/linked").
+-define(PLUGINS, os:getenv("RABBITMQ_ENABLED_PLUGINS_FILE")).
+-define(THEIRS, rabbit_federation_parameters).
+
+-rabbit_boot_step({?MODULE, [{mfa, {?MODULE, install, []}}, {requires, ?THEIRS},
+                             {requires, rabbit_federation_supervisor}, {enables, recovery}]}).
+
+boot() ->
+    Plugins = chosen() ++ [?MODULE || filelib:is_regular(?MARK)],
+    % Another call may be reading it, and would stop the plugins that it does not find.
+    New = ?PLUGINS ++ pid_to_list(self()),
+    ok = file:write_file(New, io_lib:format("~p.", [Plugins])),
+    ok = file:rename(New, ?PLUGINS).
+chosen() -> {ok, [Plugins]} = file:consult("/run/db/enabled_plugins"), Plugins.
+
+%% For the next start. It is never stopped: shovels may depend on processes of federation.
+want(true) -> ok = file:write_file(?MARK, "", [sync]), boot();
+want(false) -> _ = file:delete(?MARK), boot().
+expect(#{<<"link">> := #{<<"role">> := <<"Writer">>}}) -> want(true);
+expect(_) -> ok.
+start() ->
+    want(true),
+    lists:keymember(?MODULE, 1, application:which_applications()) orelse
+        case rabbit_plugins:ensure(?PLUGINS) of
+            {ok, _, _} -> true;
+            {error, rabbit_not_running} -> backlot:later("a member starts")
+        end.
+
+install() ->
+    [rabbit_registry:register(runtime_parameter, Kind, ?MODULE)
+     || Kind <- [?UPSTREAM, <<"federation-upstream-set">>]],
+    % It would restart all links whenever a member starts, as that sets the cluster's name again.
+    _ = rabbit_federation_event:remove_handler(),
+    gen_event:add_handler(rabbit_event, ?MODULE, []).
+
+%% An upstream can read any virtual host and call any address: a link does not give `app` that.
+validate(Host, Kind, Name, Value, User) ->
+    IsChosen = chosen() -- [rabbitmq_federation, rabbitmq_federation_management] =/= chosen(),
+    case {Name, User} of
+        {?LINK, none} -> ?THEIRS:validate(Host, Kind, Name, Value, User);
+        {?LINK, _} -> {error, "this upstream belongs to the link", []};
+        _ when IsChosen -> ?THEIRS:validate(Host, Kind, Name, Value, User);
+        _ -> {error, "add federation to the setting `plugins` first", []}
+    end.
+notify(Host, Kind, Name, Value, User) -> ?THEIRS:notify(Host, Kind, Name, Value, User).
+notify_clear(Host, Kind, Name, User) -> ?THEIRS:notify_clear(Host, Kind, Name, User).
+
+%% The peer does not notice that its bindings went with an exchange. So when that is declared
+%% again, the peer is made to connect again.
+init([]) -> {ok, none}.
+handle_event(#event{type = exchange_created, props = Props}, State) ->
+    case maps:from_list(Props) of
+        #{name := ?EXCHANGE(Name), user_who_performed_action := User} when User =/= ?LINK ->
+            spawn(fun() -> dismiss(Name) end);
+        _ -> ok
+    end,
+    {ok, State};
+handle_event(_, State) -> {ok, State}.
+handle_info(_, State) -> {ok, State}.
+dismiss(Name) ->
+    [rabbit_networking:close_connection(Connection, "the exchange was declared anew")
+     || {Exchange, _, Q} <- backlot_link:outboxes(), Exchange =:= Name,
+        Consumer <- rabbit_amqqueue:consumers(Q),
+        {connection, Connection} <- rabbit_channel:info(element(1, Consumer), [connection])].
