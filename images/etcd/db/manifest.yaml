@@ -1,4 +1,4 @@
-standard: "0.9"
+standard: "0.10"
 engine: etcd
 version: 3.4.23
 components:
@@ -58,11 +58,15 @@ stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 security: {uid: 10001}
 # Secrets: the hashes of the users' passwords.
 backup: {methods: [{name: snapshot, consistency: exact, containsSecrets: true}]}
-verbs: {found: {timeoutSeconds: 900}} # It may have to load a backup.
-# Options of etcd. Limits in bytes and milliseconds.
+verbs:
+  found: {timeoutSeconds: 900} # It may have to load a backup.
+  link-seed: {engine: running}
 links:
+  mirror: {mechanism: revision log, port: 2383, lagUnit: revisions, sameLine: true}
   instead:
-    Mirror: Run etcdctl make-mirror as a client of both, or restore backups
+    Stretch: Spread one Database over the zones of a region, and mirror it to another region.
+    Peer: Give each site a Database that it writes to, and a mirror of the other site's.
+# Options of etcd. Limits in bytes and milliseconds.
 config:
   auto-compaction-retention:
     type: duration

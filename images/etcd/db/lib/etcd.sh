@@ -82,3 +82,16 @@ look() {
 
 # declined ANSWER: etcd does not want it now, such as a change of members soon after another one.
 declined() { later "etcd says: $(printf '%s' "$1" | jq -r '.error // .')"; }
+
+# link_ WORK [PASSWORD]: has etcd do the work of a link's verb (link/etcdserver). Sets `said`.
+link_() {
+  [ "${DB_LINK_ROLE-}" ] || done_ false '{}'
+  [ -S /run/db/link.sock ] || [ "$DB_LINK_ROLE" != Unlinked ] || done_ false '{}'
+  [ -S /run/db/link.sock ] || fail 21 Unsupported "this build of etcd has no links"
+  said=$(
+    printf '{"id": "%s", "role": "%s", "epoch": %s, "serves": %s, "token": "%s", "password": %s}' \
+      "$DB_LINK_ID" "$DB_LINK_ROLE" "$DB_LINK_EPOCH" "$DB_LINK_SERVES" "${DB_LINK_TOKEN-}" \
+      "$(quote "${2-}")" |
+      curl -s --fail-with-body -m 20 --unix-socket /run/db/link.sock --data-binary @- "localhost/$1"
+  ) || later "${said:-etcd does not answer}" 1
+}
