@@ -102,7 +102,7 @@ fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result
     let family = link.spec.family;
     ensure!(
         family == Family::Mirror,
-        "in a {family:?} both take writes. To go on without a lost site, delete the other's LinkHalf"
+        "in a {family:?} both take writes. If a Stretch has lost its source, delete the LinkHalf of the target"
     );
     let (consent, spec) = match verb {
         Verb::Reseed { consent } => (Some(consent), json!({"reseed": consent, "force": null})),

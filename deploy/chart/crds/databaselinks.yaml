@@ -142,7 +142,7 @@ spec:
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.family, source, target and include are immutable. To switch over, set spec.writer
               rule: self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
-            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. To go on without a lost site, delete the other''s LinkHalf'
+            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LinkHalf of the target'
               rule: self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)
           status:
             description: What was decided, and what the sites say.

@@ -41,7 +41,7 @@ use crate::address::Address;
     validation = Rule::new("self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
         .message("spec.family, source, target and include are immutable. To switch over, set spec.writer"),
     validation = Rule::new("self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)")
-        .message("spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. To go on without a lost site, delete the other's LinkHalf")
+        .message("spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LinkHalf of the target")
 )]
 pub struct DatabaseLinkSpec {
     /// What the link makes of them. Each type has one at most. Immutable.

@@ -238,3 +238,13 @@ fn a_record_that_cannot_be_read_is_not_taken_for_none() {
     ) = (record, false);
     settles(&mut world, "Replicating", EAST);
 }
+
+#[test]
+fn a_switchover_that_is_withdrawn_adds_no_writer_to_the_one_that_was_released() {
+    let mut world = switching();
+    delete_half(&mut world, 1);
+    without_hub(&mut world);
+    world.ask_for(Side::Source);
+    world.settle();
+    assert_eq!(world.writable(), WEST);
+}

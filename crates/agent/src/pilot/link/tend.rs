@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_member::back_off;
-use backlot_standard::link::{Flow, Link, LinkOutput, LinkRole};
+use backlot_standard::link::{Family, Flow, Link, LinkOutput, LinkRole};
 use backlot_standard::request::Reason;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{EngineState, Verb};
@@ -123,6 +123,8 @@ async fn call(pilot: &Pilot, verb: Verb, question: &LinkQuestion) -> Outcome {
 fn note(pilot: &Pilot, question: &LinkQuestion, applied: bool, output: Result<LinkOutput, String>) {
     let mut output = output.unwrap_or_else(|why| LinkOutput {
         message: Some(why),
+        // There each member may have a share of its own, for which no other answers.
+        flow: (question.link.family != Family::Mirror).then_some(Flow::Stalled),
         ..LinkOutput::default()
     });
     output.message = output

@@ -105,6 +105,7 @@ fn told(scene: &Scene<'_>, side: Side, knows: Option<&Decision>) -> Option<Decis
         Phase::Ended if (gains_writes || regains_writes) && scene.may_be_released(other) => {
             decision.writer = other;
         }
+        Phase::Mirroring if regains_writes && scene.may_be_released(other) => return None,
         Phase::Mirroring | Phase::Ended if gains_writes && !has_let_go => return None,
         _ => {}
     }

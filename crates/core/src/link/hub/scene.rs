@@ -99,7 +99,7 @@ impl<'a> Scene<'a> {
             (Some(told), Some(pinned)) if told != pinned => Err(self.obstacle(
                 side,
                 "Replaced",
-                "it is not the Database that was linked. Delete the link and make it anew",
+                "it is not the Database that was linked. Force or release the one with the data, then link anew from that",
             )),
             _ => Ok(status),
         }
@@ -174,6 +174,13 @@ impl<'a> Scene<'a> {
 
     /// Whether both are well, and data moves both ways. The source of a stretch may leave it to its guests to tell.
     pub(super) fn exchanging(&self) -> Result<(), Obstacle> {
+        // Guests may be unready because they are cut off, which is then what people must hear.
+        if let Ok(status) = self.current(Side::Target)
+            && self.applied(Side::Source).is_ok()
+            && let Some(flow @ (Flow::Connecting | Flow::Diverged)) = status.flow
+        {
+            return Err((format!("{flow:?}"), self.complaint(Side::Target, status).1));
+        }
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
         let is_left = self.link.spec.family == Family::Stretch && source.flow.is_none();
         for (side, status) in [(Side::Target, target), (Side::Source, source)] {

@@ -175,10 +175,15 @@ fn split_brain(scene: &Scene<'_>) -> Option<String> {
         }
         _ => was_at_risk || is_just_forced,
     };
+    let (other, has_left) = (
+        scene.link.spec.at(other),
+        Side::BOTH.into_iter().any(has_left),
+    );
     is_at_risk.then(|| {
-        format!(
-            "{} is not known to be fenced: keep clients away from it",
-            scene.link.spec.at(other)
-        )
+        if has_left || phase == Phase::Ended {
+            format!("{other} may take writes on its own: let clients use only one of the two")
+        } else {
+            format!("{other} is not known to be fenced: keep clients away from it")
+        }
     })
 }

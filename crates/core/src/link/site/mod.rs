@@ -99,7 +99,7 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if half.decision.phase != Phase::Proposed {
         return refuse(
             "Replaced",
-            "it is not the Database that was linked, or has lost its Secret. Delete the link and make it anew",
+            "it is not the Database that was linked, or has lost its Secret. Force or release the one with the data, then link anew from that",
         );
     }
     end.offer(half)?;

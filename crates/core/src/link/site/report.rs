@@ -103,7 +103,7 @@ fn token(end: &End, link: &Link) -> Option<String> {
 
 fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), Refusal> {
     let (half, grant) = (&record.half, facts.grant_for(&record.half));
-    if half.decision.phase == Phase::Ended {
+    if half.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             "LinkEnded",
             "the link is deleted. To let this copy take writes, delete this LinkHalf".to_owned(),
