@@ -125,7 +125,7 @@ pub const ALL: &[Check] = &[
     check(3, Three, "backups-can-be-killed", backup::none_of_three, backup::killed),
     check(3, Three, "backup-under-load-is-restored", backup::none_of_three, backup::under_load),
     check(3, One, "broken-streams-restore-nothing", backup::none, backup::broken_streams),
-    check(5, Apart, "target-with-data-is-refused", links::no_seed, |kit| with(kit, links::common::target_with_data)),
+    check(5, Apart, "target-with-data-is-refused", links::no_seed, |kit| with(kit, links::any_family::target_with_data)),
     check(5, Apart, "mirror-is-seeded-and-takes-no-writes", links::no_mirror, |kit| with(kit, links::mirror::seeded)),
     check(5, Apart, "writes-pass-both-ways", links::one_writer, |kit| with(kit, links::joint::joined)),
     check(5, Linked, "switchover-loses-nothing", links::no_mirror, |kit| with(kit, links::mirror::switchover)),

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::link::{Family, Flow, LinkRole};
 
-use super::common::{STRANDED, release};
+use super::any_family::{STRANDED, release};
 use crate::checks::largest;
 use crate::kit::Kit;
 use crate::pair::Pair;

@@ -11,7 +11,7 @@ use backlot_core::link_record::LinkRecord;
 use backlot_core::names;
 use backlot_testkit::simulated::Workload as _;
 
-use super::common::{STRANDED, beside, password_unseen, release};
+use super::any_family::{STRANDED, beside, password_unseen, release};
 use crate::checks::cluster::WATCHED;
 use crate::hub::LINK;
 use crate::kit::Kit;

@@ -1,6 +1,6 @@
 //! Level 5: two Databases with a link of the family that the image offers.
 
-pub mod common;
+pub mod any_family;
 pub mod joint;
 pub mod mirror;
 
@@ -38,6 +38,6 @@ pub fn password(pair: &mut Pair) -> Result<()> {
     if pair.is_of(Family::Mirror) {
         mirror::password(pair)
     } else {
-        common::password_unseen(pair, joint::cut)
+        any_family::password_unseen(pair, joint::cut)
     }
 }
