@@ -121,17 +121,17 @@ fn watch(pilot: &Rc<Pilot>, query: &str) -> Response<Body> {
             tokio::pin!(quiet);
             let due = loop {
                 tokio::select! {
-                                    _ = changed.changed() => {
-                                        let is_awaited = pilot.state.borrow().link_view().is_some_and(|it| it.link.is_awaited());
-                tokio::time::sleep(if is_awaited { COALESCE / 10 } else { COALESCE }).await;
-                                        changed.borrow_and_update();
-                                        if known != Some(pilot.publish().revision) {
-                                            break false;
-                                        }
-                                    }
-                                    () = lines.closed() => return,
-                                    () = &mut quiet => break true,
-                                }
+                    _ = changed.changed() => {
+                        let is_awaited = pilot.state.borrow().link_view().is_some_and(|it| it.link.is_awaited());
+                        tokio::time::sleep(if is_awaited { COALESCE / 10 } else { COALESCE }).await;
+                        changed.borrow_and_update();
+                        if known != Some(pilot.publish().revision) {
+                            break false;
+                        }
+                    }
+                    () = lines.closed() => return,
+                    () = &mut quiet => break true,
+                }
             };
             if due {
                 known = None;

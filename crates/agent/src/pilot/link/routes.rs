@@ -79,7 +79,6 @@ fn present(pilot: &Pilot, before: &Routes) -> Option<Routes> {
         view: link.clone(),
         key,
         cluster_uid: view.cluster_uid.clone(),
-
         own: own.numeric_id,
         leader: leader.map(|it| it.numeric_id),
         members: bound().map(|it| (it.numeric_id, it.name.clone())).collect(),

@@ -94,7 +94,6 @@ async fn tend(
         let output = call(pilot, Verb::LinkStatus, question)
             .await
             .output::<LinkOutput>();
-
         let is_well = output
             .as_ref()
             .is_ok_and(|it| it.flow.is_none_or(|it| it == Flow::Replicating));
