@@ -153,7 +153,9 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
     // Somebody else may have told it to take no more writes.
     let was_deposed =
         leads && (facts.led != facts.lead || is_to_write && facts.writable == Some(false));
-    if order == under && facts.is_done && !was_deposed {
+    // Who confirms writes is no news to a leader that takes none: it is told before its promotion.
+    let is_told = order == under || same_term && !is_to_write;
+    if is_told && facts.is_done && !was_deposed {
         return Act::Done;
     }
     match order {
@@ -347,43 +349,18 @@ mod tests {
         use Lead::{Fenced, Mirroring, Writing};
         let orders = orders();
         let (leading, fence) = (&orders[4], &Order::Fence);
+        let [follow, promote, cut] = [Verb::LinkFollow, Verb::Promote, Verb::Fence].map(Act::Call);
         for (under, led, writable, order, lead, act) in [
             // The promotion may have taken effect, whatever the engine said before.
             (leading, Writing, false, leading, Fenced, Act::Stop),
             (leading, Mirroring, true, leading, Mirroring, Act::Stop),
-            (
-                fence,
-                Writing,
-                false,
-                leading,
-                Mirroring,
-                Act::Call(Verb::LinkFollow),
-            ),
-            (
-                leading,
-                Fenced,
-                false,
-                leading,
-                Mirroring,
-                Act::Call(Verb::LinkFollow),
-            ),
+            (fence, Writing, false, leading, Mirroring, follow),
+            (leading, Fenced, false, leading, Mirroring, follow),
             (leading, Mirroring, false, leading, Mirroring, Act::Done),
-            (
-                leading,
-                Mirroring,
-                false,
-                leading,
-                Writing,
-                Act::Call(Verb::Promote),
-            ),
-            (
-                leading,
-                Mirroring,
-                false,
-                &orders[1],
-                Mirroring,
-                Act::Call(Verb::Fence),
-            ),
+            (leading, Fenced, false, &orders[5], Fenced, Act::Done),
+            (leading, Fenced, false, &orders[5], Writing, promote),
+            (leading, Mirroring, false, leading, Writing, promote),
+            (leading, Mirroring, false, &orders[1], Mirroring, cut),
         ] {
             let facts = Facts {
                 order,

@@ -224,7 +224,7 @@ async fn tell(pilot: &Rc<Pilot>, image: &Image, order: &Order, verb: Verb) -> Ou
             if verb == Verb::Acks {
                 rule
             } else {
-                if matches!(verb, Verb::Promote | Verb::LinkFollow) && image.has(Verb::Acks) {
+                if verb == Verb::Promote && image.has(Verb::Acks) {
                     let outcome = call_under(pilot, order, Verb::Acks, &rule).await;
                     if outcome.exit != Exit::Done {
                         return outcome;
