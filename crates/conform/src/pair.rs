@@ -204,6 +204,12 @@ impl Pair {
         Ok(self.on_mirror("verify", records, READING)?.is_ok())
     }
 
+    /// Whether some of so many records are missing there. Fails if the mirror cannot be read, which would prove nothing.
+    pub fn mirror_lacks(&self, records: u32) -> Result<bool> {
+        self.wait_read("the mirror can be read", 1)?;
+        Ok(!self.mirror_has(records)?)
+    }
+
     /// The writer has all records and takes more, which arrive at the mirror.
     pub fn write_through(&mut self) -> Result<()> {
         let name = self.writer.name;
@@ -213,9 +219,13 @@ impl Pair {
 
     /// Waits until the mirror has all records.
     pub fn wait_arrived(&self) -> Result<()> {
+        self.wait_read("the mirror has all records", self.writer.records)
+    }
+
+    fn wait_read(&self, what: &str, records: u32) -> Result<()> {
         let (kit, mut last) = (&self.mirror, String::new());
-        let arrived = kit.wait("the mirror has all records", kit.patience, || {
-            let read = self.on_mirror("verify", self.writer.records, READING)?;
+        let arrived = kit.wait(what, kit.patience, || {
+            let read = self.on_mirror("verify", records, READING)?;
             Ok(read.map_err(|said| last = said).ok())
         });
         arrived.map_err(|error| anyhow!("{error:#}{last}"))
@@ -233,7 +243,7 @@ impl Pair {
         let records = self.writer.records;
         drop(self.on_mirror("write", records + 1, self.time_to_write(records)?)?);
         ensure!(
-            !self.mirror_has(records + 1)?,
+            self.mirror_lacks(records + 1)?,
             "the mirror has a record that its own client wrote"
         );
         Ok(())

@@ -303,7 +303,10 @@ fn make(engine: &Engine, base: &Built, folder: &Path, trial: &Trial) -> Result<S
     };
     let lines = match trial.base {
         FAKE => trial.lines.to_owned(),
-        _ => format!("RUN sed -i '{}' /db/lib/*.sh /db/verbs/*", trial.lines),
+        _ => format!(
+            "RUN sed -i '{}' $(ls /db/lib/*.sh /db/lib/*.py 2>/dev/null) /db/verbs/*",
+            trial.lines
+        ),
     };
     let text = format!(
         "FROM {}\nUSER 0\nENV FAKE_BREAKS={}\n{lines}\nUSER {user}\n",

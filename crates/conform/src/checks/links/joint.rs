@@ -89,6 +89,7 @@ fn strand(pair: &mut Pair) -> Result<()> {
 /// Without a grant nothing passes and the link says so. The source goes on, and what it took arrives afterwards.
 pub fn cut(pair: &mut Pair) -> Result<()> {
     strand(pair)?;
+    // Guests that are cut off need not serve.
     ensure!(
         !pair.mirror_has(pair.writer.records)?,
         "records arrive without a grant"
@@ -121,7 +122,7 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     restart(&mut pair.mirror).context("on the former target, after a restart")?;
     pair.writer.write_more().context("on the former source")?;
     ensure!(
-        !pair.mirror_has(pair.writer.records)?,
+        pair.mirror_lacks(pair.writer.records)?,
         "records arrive without a link"
     );
     pair.wait_healthy()

@@ -168,7 +168,7 @@ pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
     strand(pair)?;
     pair.mirror_refuses_writes()?;
     ensure!(
-        !pair.mirror_has(pair.writer.records)?,
+        pair.mirror_lacks(pair.writer.records)?,
         "records arrive without a grant"
     );
     pair.wait_healthy().context("without a grant")?;
@@ -191,7 +191,7 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
     pair.mirror.grant(true, &[])?;
     reseed(pair)?;
     ensure!(
-        !pair.mirror_has(arrived + STRANDED)?,
+        pair.mirror_lacks(arrived + STRANDED)?,
         "after `link-seed` the mirror has records that its writer never had"
     );
     Ok(())
