@@ -60,7 +60,13 @@ impl Site {
         if self.kubectl(HUB).get("deployment", HUB)?.is_none() {
             self.become_hub()?;
         }
-        if self.kubectl(HUB).get("secret", other.name)?.is_none() {
+        // A new installation removes the dialler, and leaves the Secrets.
+        if self.kubectl(HUB).get("secret", other.name)?.is_none()
+            || other
+                .kubectl(SYSTEM)
+                .get("deployment", "backlot-dial")?
+                .is_none()
+        {
             return other.dial_in(self);
         }
         peer(&self.cluster, &other.cluster)?;

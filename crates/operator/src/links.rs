@@ -52,14 +52,8 @@ impl<A: Agents> Controller for Links<A> {
             (None, None) => return Ok(None),
             _ if !are_known => return Ok(AGAIN),
             (Some(half), _) => half,
-            // Its absence releases nobody, and people need it to do that.
-            (None, Some(record)) => {
-                let half = new_half(&key.namespace, &key.name, record.half);
-                return api
-                    .create(&PostParams::default(), &half)
-                    .await
-                    .map(|_| AGAIN);
-            }
+            // The grant counts also while a half is missing, or cannot be read.
+            (None, Some(record)) => Arc::new(new_half(&key.namespace, &key.name, record.half)),
         };
         let snapshot = operator
             .snapshot(key, epoch)
@@ -83,6 +77,10 @@ impl<A: Agents> Controller for Links<A> {
                     store(&secrets, secret, &record).await?;
                 }
                 tracing::info!(database = %key, link = record.half.link, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
+            }
+            // Its absence releases nobody, and people need it to do that.
+            _ if half.resource_version().is_none() => {
+                api.create(&PostParams::default(), &half).await?;
             }
             Step::Tell(status) => {
                 let told = LinkHalf {

@@ -166,6 +166,8 @@ spec:
               rule: self.linkUid == oldSelf.linkUid && self.side == oldSelf.side && self.peer == oldSelf.peer
             - message: spec.decision.epoch only rises
               rule: self.decision.epoch >= oldSelf.decision.epoch
+            - message: spec.decision.since is too far ahead
+              rule: self.decision.since < timestamp('9000-01-01T00:00:00Z')
           status:
             description: What the site sees.
             nullable: true

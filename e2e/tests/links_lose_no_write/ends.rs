@@ -33,6 +33,11 @@ pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
         ),
         ("linkhalf", json!({"side": Source}), "are immutable"),
         ("linkhalf", json!({"decision": {"epoch": 0}}), "only rises"),
+        (
+            "linkhalf",
+            json!({"decision": {"since": "9999-12-31T23:59:59Z"}}),
+            "too far ahead",
+        ),
     ] {
         let at = if kind == "dblink" {
             &link.kubectl()
@@ -73,17 +78,23 @@ pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
             .run(&["delete", "databaselink", &link.name, "--wait=false"])?;
         half_says(link, Target, "delete this LinkHalf")?;
         link.writes_alone(Source)?;
-        target
-            .kubectl
-            .run(&["delete", "linkhalf", &link.name, "--timeout=2m"])?;
-        target.write(own, own)?;
-        target.verify(1, link.last())
+        release(link, own)
     })?;
     unlink(link)?;
     link.write(Source)?;
     link.create(json!({}))?;
     link.wait_says("NotEmpty")?;
     target.verify(own, own)
+}
+
+/// Deletes the target's half. It then has all records, and takes this one.
+pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
+    let target = link.end(Target);
+    target
+        .kubectl
+        .run(&["delete", "linkhalf", &link.name, "--timeout=2m"])?;
+    target.write(record, record)?;
+    target.verify(1, link.last())
 }
 
 /// Deletes a link that holds no copy: its halves go by themselves.

@@ -3,8 +3,9 @@
 use anyhow::Result;
 use backlot_e2e::link::Link;
 use backlot_e2e::link::Side::{Source, Target};
+use backlot_standard::link::Family;
 
-use crate::ends::unlink;
+use crate::ends::{release, unlink};
 use crate::scene::{apart, while_cut};
 
 /// Nobody is told of the cut: the ends have to notice it.
@@ -18,6 +19,10 @@ pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
             "--timeout=3m",
         ])?;
         println!("{}", link.status()?["summary"]);
+        // A guest need not serve without its source.
+        if link.end(Target).profile.family() == Some(Family::Peer) {
+            link.write(Target)?;
+        }
         link.write(Source)
     })?;
     link.flows_from(Source)
@@ -26,13 +31,7 @@ pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
 /// The way out when the source's site is lost. When it is back, it is a Database of its own, too.
 pub fn target_goes_on_alone(link: &Link<'_>) -> Result<()> {
     let (target, own) = (link.end(Target), link.unused());
-    while_cut(link, || {
-        target
-            .kubectl
-            .run(&["delete", "linkhalf", &link.name, "--timeout=2m"])?;
-        target.write(own, own)?;
-        target.verify(1, link.last())
-    })?;
+    while_cut(link, || release(link, own))?;
     link.wait_says("Released:")?;
     unlink(link)?;
     link.write(Source)?;

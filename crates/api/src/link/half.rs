@@ -35,7 +35,8 @@ use crate::address::Address;
 #[x_kube(
     validation = Rule::new("self.linkUid == oldSelf.linkUid && self.side == oldSelf.side && self.peer == oldSelf.peer")
         .message("spec.linkUid, spec.side and spec.peer are immutable"),
-    validation = Rule::new("self.decision.epoch >= oldSelf.decision.epoch").message("spec.decision.epoch only rises")
+    validation = Rule::new("self.decision.epoch >= oldSelf.decision.epoch").message("spec.decision.epoch only rises"),
+    validation = Rule::new("self.decision.since < timestamp('9000-01-01T00:00:00Z')").message("spec.decision.since is too far ahead")
 )]
 pub struct LinkHalfSpec {
     /// Name of the link at the hub.

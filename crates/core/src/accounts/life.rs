@@ -209,6 +209,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
         .agents
         .iter()
         .filter_map(|(member, it)| Some((member, it.known()?)));
+    let rotates = entry.current.is_some() && entry.next.is_some() && !entry.drop;
     let (mut late, mut is_written) = (None, false);
     for (member, status) in heard.filter(|(_, it)| it.engine.phase == EnginePhase::Running) {
         let applied = status
@@ -222,8 +223,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             } else {
                 "EngineRefuses"
             };
-            let waits = entry.current.is_some() && entry.next.is_some() && !entry.drop;
-            let more = if waits {
+            let more = if rotates {
                 ". The old password holds until that is mended"
             } else {
                 ""
@@ -247,6 +247,9 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
         Some((member, Some(error))) => format!("{member} fails: {error}"),
         Some((member, None)) => format!("{member} has not confirmed it yet"),
+        None if rotates => {
+            "no member takes writes. The old password holds until one does".to_owned()
+        }
         None => "no member takes writes".to_owned(),
     };
     Err(refuse(

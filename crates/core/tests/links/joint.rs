@@ -96,6 +96,9 @@ fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
         delete_half(&mut world, side);
         settles(&mut world, "Released", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
+        world.sites[side].is_away = true;
+        settles(&mut world, "SiteAway", BOTH);
+        assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
     }
 }
 
@@ -147,5 +150,40 @@ fn the_word_of_one_member_seeds_no_other() {
         (lie.serial, lie.link.role) = (lie.serial + 2, LinkRole::Seeding);
         world.operate(1, world.sites[1].half.clone());
         assert_eq!(role(&world), before);
+    }
+}
+
+#[test]
+fn no_site_keeps_the_link_from_ending_at_the_other() {
+    for family in [Family::Stretch, Family::Peer] {
+        let mut world = joined(family);
+        world.link.metadata.deletion_timestamp = Some(Time(world.now));
+        for _ in 0..10 {
+            if let Some(half) = &mut world.sites[1].half {
+                half.spec.decision.epoch += 1;
+                half.spec.decision.phase = Phase::Joined;
+            }
+            world.round();
+        }
+        assert!(world.sites[0].half.is_none());
+    }
+}
+
+#[test]
+fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
+    for (family, away, is_advised) in [
+        (Family::Stretch, 0, true),
+        (Family::Stretch, 1, false),
+        (Family::Peer, 0, false),
+    ] {
+        let mut world = joined(family);
+        world.sites[away].is_away = true;
+        settles(&mut world, "SiteAway", BOTH);
+        let summary = world.link.status.unwrap().summary;
+        assert_eq!(
+            summary.contains("delete the LinkHalf"),
+            is_advised,
+            "{summary}"
+        );
     }
 }

@@ -23,6 +23,7 @@ struct Site {
     world: World,
     family: Family,
     knows_grants: bool,
+    reads_halves: bool,
     /// Every public key that the present link has had.
     keys: BTreeSet<String>,
     /// Whether neither record nor member may leave the link.
@@ -61,6 +62,7 @@ impl Site {
             world,
             family,
             knows_grants: true,
+            reads_halves: true,
             keys: BTreeSet::new(),
             is_held: false,
         }
@@ -111,7 +113,10 @@ impl Site {
         let epoch = self.world.epoch;
         self.world.step().await;
         let (world, caches) = (&self.world, &self.world.operator.caches);
-        fill(&caches.link_halves, &world.server.list(""));
+        fill(
+            &caches.link_halves,
+            self.half().filter(|_| self.reads_halves).as_slice(),
+        );
         if self.knows_grants {
             fill(&caches.link_grants, &world.server.list(""));
         }
@@ -306,4 +311,16 @@ async fn a_record_that_cannot_be_read_closes_no_door() {
         "SecretUnreadable"
     );
     assert_eq!((site.role(), site.has_door()), (LinkRole::Mirror, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_half_that_cannot_be_read_outlasts_no_grant() {
+    let mut site = Site::new(Family::Stretch).await;
+    site.join().await;
+    site.reads_halves = false;
+    site.world
+        .server
+        .delete::<LinkGrant>(NAMESPACE, NAME, None)
+        .unwrap();
+    site.until("closed", |it| !it.has_door()).await;
 }

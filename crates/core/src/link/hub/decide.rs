@@ -53,19 +53,27 @@ fn void_old_consent(scene: &mut Scene<'_>) {
 fn advance(scene: &mut Scene<'_>) {
     let (spec, Decision { writer, phase, .. }) = (&scene.link.spec, scene.decision.clone());
     let told = Side::BOTH.map(|it| scene.half(it).ok().map(|it| &it.spec));
+    let epochs = told.iter().flatten().map(|it| it.decision.epoch);
+    let newest = epochs.fold(scene.decision.epoch, u64::max);
     if scene.is_consent(spec.force.as_ref()) && may_force(scene).is_ok() {
-        let epochs = told.iter().flatten().map(|it| it.decision.epoch);
-        scene.decision.epoch = epochs
-            .fold(scene.decision.epoch, u64::max)
-            .saturating_add(FORCED_LEAP - 1);
+        scene.decision.epoch = newest.saturating_add(FORCED_LEAP - 1);
         return go(scene, spec.writer, Phase::Forced);
+    }
+    let (is_mirror, is_deleted) = (
+        spec.family == Family::Mirror,
+        scene.link.metadata.deletion_timestamp.is_some(),
+    );
+    // Where the writer never changes, nothing that a site knows can speak against the end.
+    if !is_mirror && is_deleted && (phase != Phase::Ended || scene.ahead().is_some()) {
+        scene.decision.epoch = newest;
+        return go(scene, writer, Phase::Ended);
     }
     if let Some(side) = scene.ahead() {
         // There is only this one decision to have forgotten, and the other site looks for itself whether it may follow.
         if let Some(it) = told[side.index()].filter(|it| {
-            spec.family != Family::Mirror
+            !is_mirror
                 && phase == Phase::Proposed
-                && it.decision.phase == Phase::Joined
+                && (it.decision.phase, it.decision.writer) == (Phase::Joined, writer)
         }) {
             scene.decision = it.decision.clone();
         }
@@ -82,9 +90,8 @@ fn advance(scene: &mut Scene<'_>) {
     let is_wanted = spec.writer == writer;
     match phase {
         Phase::Ended => {}
-        _ if scene.link.metadata.deletion_timestamp.is_some() => go(scene, writer, Phase::Ended),
+        _ if is_deleted => go(scene, writer, Phase::Ended),
         Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
-            let is_mirror = spec.family == Family::Mirror;
             go(
                 scene,
                 writer,

@@ -74,6 +74,19 @@ fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     )
 }
 
+fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
+    let spec = &scene.link.spec;
+    let has_all = scene.current(Side::Target).is_ok_and(|it| it.whole);
+    if spec.family != Family::Stretch || reason != "SiteAway" || !has_all {
+        return (reason, why);
+    }
+    let how = format!(
+        "If it is lost, delete the LinkHalf {}: that Database then goes on alone, for good",
+        spec.target
+    );
+    (reason, format!("{why}. {how}"))
+}
+
 /// Why the hub does not act on what a person has ordered.
 fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let spec = &scene.link.spec;
@@ -145,7 +158,10 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
             not("SwitchingOver", format!("{from} is to be fenced"))
         }
         Phase::Mirroring => scene.flowing().map_err(or_force).map(|_| well("to")),
-        Phase::Joined => scene.exchanging().map(|()| well("and")),
+        Phase::Joined => scene
+            .exchanging()
+            .map_err(|it| with_release(scene, it))
+            .map(|()| well("and")),
     }
 }
 
@@ -167,7 +183,9 @@ fn split_brain(scene: &Scene<'_>) -> Option<String> {
         // Guests go on confirming writes that a source which has left never gets.
         heard if scene.link.spec.family == Family::Stretch => {
             let is_fenced = heard.is_ok_and(|it| !writes(it.role) && it.confirmed);
-            !is_fenced && (phase == Phase::Ended || has_left(Side::Source))
+            let is_silent = Side::BOTH.into_iter().any(|it| scene.heard(it).is_err());
+            !is_fenced
+                && (phase == Phase::Ended || has_left(Side::Source) || was_at_risk && is_silent)
         }
         Ok(it) if writes(it.role) && !matches!(phase, Phase::Seeding | Phase::Ended) => true,
         Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(scene.decision.epoch) => {
