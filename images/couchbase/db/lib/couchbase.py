@@ -16,7 +16,7 @@ class Refused(Exception):
         self.status = status
 
 
-def call(method, path, form=None, host="127.0.0.1", port=8091, login=None, seconds=5):
+def call(method, path, form=None, host="127.0.0.1", port=8091, login=None, seconds=5, most_mib=64):
     """The answer. `login` is user and password, by default those of the cluster's administrator."""
     user, password = login or ("backlot", secret("system"))
     token = b2a_base64(f"{user}:{password}".encode(), newline=False).decode()
@@ -31,8 +31,12 @@ def call(method, path, form=None, host="127.0.0.1", port=8091, login=None, secon
     request = f"{head}Content-Length: {len(body)}\r\n\r\n{body}"
     with create_connection((host.encode(), port), seconds) as connection:  # bytes spare a codec
         connection.sendall(request.encode())
-        answer = b"".join(iter(lambda: connection.recv(65536), b"")).decode()
-    head, _, text = answer.partition("\r\n\r\n")
+        answer = bytearray()
+        while part := connection.recv(65536):
+            answer += part
+            if len(answer) > most_mib << 20:
+                raise ConnectionError(f"{host} sends more than {most_mib} MiB")
+    head, _, text = answer.decode().partition("\r\n\r\n")
     if not head:
         raise ConnectionResetError(f"{host} closed the connection without an answer")
     status = int(head.split()[1])

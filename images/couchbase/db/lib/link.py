@@ -5,10 +5,11 @@ node's name, which a node of the sender may have too. So the user that may write
 cluster: no end can take its own documents, and count them as sent."""
 
 from pathlib import Path
+from time import monotonic
 from urllib.parse import quote
 
 from couchbase import Refused, call
-from member import SELF, Cluster
+from member import BUCKET, SELF, Cluster
 from sdk import done, env, later
 
 PREFIX = "backlot-link-"
@@ -19,8 +20,10 @@ PEER, REST, DATA = "127.2.0.1", 7446, 7447
 ADDRESS = "/node/controller/setupAlternateAddresses/external"
 USERS, REFERENCES = "/settings/rbac/users/local", "/pools/default/remoteClusters"
 REPLICATIONS = "/pools/default/replications"
+GROUPS, HISTORY = "/settings/rbac/groups", PREFIX + "history"
+STALL_SECONDS = 60
 RUNNING = 1  # goxdcr's `pipeline_status`
-MARK = Path("/tmp", NAME)  # how many changes this node had at the last poll
+MARK = Path("/tmp", NAME)  # this node's changes at the last poll: sent, left, and since when
 
 
 def password():
@@ -28,7 +31,23 @@ def password():
 
 
 def ask_peer(path):
-    return call("GET", path, host=PEER, port=REST, login=(NAME, password()), seconds=3)
+    return call("GET", path, host=PEER, port=REST, login=(NAME, password()), seconds=3, most_mib=2)
+
+
+def claim():
+    """Ends the verb if another link has followed this one. Ids have no order, so the cluster keeps
+    the last ones, in a group without rights or users. The member that entered the newest may
+    correct it, as its own view never goes back."""
+    groups = {it["id"]: it.get("description") for it in call("GET", GROUPS)}
+    author, *ids = (groups.get(HISTORY) or SELF).split()
+    own = env["DB_LINK_ID"]
+    if ids[:1] == [own]:
+        return False
+    if own in ids and author != SELF:
+        later(f"{author} knows the later link {ids[0]}, says the group {HISTORY}")
+    history = " ".join([SELF, own, *ids[:15]])
+    call("PUT", f"{GROUPS}/{HISTORY}", {"roles": "", "description": history})
+    return True
 
 
 def set_address(node):
@@ -74,7 +93,7 @@ def apply():
         done()  # `join` gives it its address
     if not seen.has_majority:
         later("the server sees no majority of the members")
-    done(set_address(seen.nodes[SELF]) | end_former_links() | set_users())
+    done(claim() | set_address(seen.nodes[SELF]) | end_former_links() | set_users())
 
 
 def begin(uuid):
@@ -91,22 +110,33 @@ def begin(uuid):
         call("POST", "/controller/createReplication", {**form, "replicationType": "continuous"})
 
 
+def collections(manifest):
+    """Those of clients: the scope `_system` is the server's."""
+    scopes = [it for it in manifest["scopes"] if it["name"] != "_system"]
+    return {f"{scope['name']}.{it['name']}" for scope in scopes for it in scope["collections"]}
+
+
 def sending(uuid):
     """Flow and message of this node's share, from goxdcr itself: the list of tasks says `running`
     with nothing left also of a replication that has never started."""
     told = call("GET", "/pools/default/replicationInfos", port=9998)
     own = next((it for it in told if it["Id"] == f"{uuid}/app/app"), {})
     stats, errors = own.get("StatsMap") or {}, own.get("ErrorList")
-    # The list also has mere warnings, such as of collections that the peer lacks.
+    # The list also has mere warnings.
     message = errors[0]["ErrorMsg"][:300] if errors else None
-    before = MARK.read_text() if MARK.exists() else ""
+    before = [*map(int, MARK.read_text().split())] if MARK.exists() else []
     MARK.unlink(missing_ok=True)
     if stats.get("pipeline_status") != RUNNING or stats.get("changes_left", -1) < 0:
         return "Stalled" if errors else "Connecting", message or "XDCR starts, or was paused"
-    sent, left = stats["docs_processed"], stats["changes_left"]
-    MARK.write_text(str(sent + left))
+    sent, left, now = stats["docs_processed"], stats["changes_left"], int(monotonic())
+    was_sent, was_left, since = before or (0, 0, now)
+    if sent != was_sent or not (left and was_left):
+        since = now
+    MARK.write_text(f"{sent} {left} {since}")
+    if now - since >= STALL_SECONDS:
+        return "Stalled", message or f"XDCR has sent none of {left} changes for {now - since} s"
     # While clients write, something is always left.
-    keeps_up = left == 0 or (before and sent >= int(before))
+    keeps_up = left == 0 or (before and sent >= was_sent + was_left)
     return "Replicating" if keeps_up else "CatchingUp", message
 
 
@@ -123,9 +153,11 @@ def status():
     is_first = seen.has_majority and SELF == min(seen.nodes.keys() - seen.idle)
     set_address(seen.nodes[SELF])
     if is_first:
+        claim()
         set_users()  # which a member that heard of the link late may have removed
     try:
         uuid, tasks = ask_peer("/pools")["uuid"], ask_peer("/pools/default/tasks")
+        theirs = collections(ask_peer(f"{BUCKET}/scopes"))
     except (OSError, Refused) as error:
         tell("Connecting", f"the peer does not answer: {error}")
     try:
@@ -137,4 +169,8 @@ def status():
     lag = next((it.get("changesLeft", -1) for it in tasks if it.get("id") == inbound), -1)
     if lag < 0:
         tell("Connecting", "the peer does not send yet")
+    # XDCR passes over their documents, and counts them as done.
+    if missing := sorted(collections(call("GET", f"{BUCKET}/scopes")) - theirs):
+        names = ", ".join(missing)[:300]
+        tell("Stalled", f"collections are not sent until you make them at the peer: {names}", lag)
     tell(*sending(uuid), lag)

@@ -15,6 +15,7 @@ from node import NODE, Answer, no
 
 # What of the REST API each role may call (menelaus_roles).
 LOOKS = ["GET pools", "GET pools/default", "GET pools/default/buckets/app"]
+LOOKS += ["GET pools/default/buckets/app/scopes"]
 ROLES = {
     "bucket_full_access[app]": LOOKS,
     "data_monitoring[app]": [*LOOKS, "GET pools/default/tasks"],
@@ -188,6 +189,14 @@ def route(method, path, form):
             change(lambda it: it["users"].update({name: user}))
         case ["DELETE", "settings", "rbac", "users", "local", name]:
             change(lambda it: it["users"].pop(name, None) or no(404, "User was not found."))
+        case ["GET", "settings", "rbac", "groups"]:
+            return [{**it, "id": name, "roles": []} for name, it in cluster["groups"].items()]
+        case ["PUT", "settings", "rbac", "groups", name]:  # (put_group_validators)
+            "roles" in form or no(400, {"errors": {"roles": "The value must be supplied"}})
+            change(lambda it: it["groups"].update({name: form}))
+        case ["GET", "pools", "default", "buckets", "app", "scopes"]:
+            default = {"name": "_default", "uid": "0"}
+            return {"uid": "0", "scopes": [{**default, "collections": [default]}]}
         case ["PUT", "node", "controller", "setupAlternateAddresses", "external"]:
             host = form.pop("hostname", None) or no(400, "hostname should be specified")
             set(form) <= {"mgmt", "kv"} or no(400, "No such port.")
