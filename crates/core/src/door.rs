@@ -1,5 +1,7 @@
 //! Where the peer finds a cluster. Only agents listen there, and only to the link's key.
 
+use std::num::NonZeroU16;
+
 use backlot_api::database::ExposureType;
 use backlot_api::link::{Door, DoorType};
 use backlot_standard::layout::DOOR_PORT;
@@ -20,12 +22,24 @@ fn exposure_type(door: &Door) -> Option<ExposureType> {
     }
 }
 
+fn port_of(address: &str) -> Option<&str> {
+    let (_, port) = address.rsplit_once(':')?;
+    (!port.ends_with(']')).then_some(port)
+}
+
 /// Why a grant's door is not opened.
 pub(crate) fn why_not(door: &Door, policy: &ExposurePolicy) -> Option<String> {
     let (kind, ranges) = (door.kind, &door.source_ranges);
     if exposure_type(door).is_some_and(|it| !policy.allows(it)) {
         return Some(format!(
             "spec.door.type: ask for {kind:?} in the chart's exposure.types, with an exposure.domain"
+        ));
+    }
+    let has_bad_port =
+        |it: &&String| port_of(it).is_some_and(|it| it.parse::<NonZeroU16>().is_err());
+    if let Some(bad) = door.addresses.iter().find(has_bad_port) {
+        return Some(format!(
+            "spec.door.addresses: the port of `{bad}` must be 1 to 65535"
         ));
     }
     let why = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
@@ -102,7 +116,7 @@ pub(crate) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Op
         )],
     };
     let with_port = |host: String| {
-        if host.contains(':') && !host.ends_with(']') {
+        if port_of(&host).is_some() {
             host
         } else {
             format!("{host}:{port}")

@@ -141,18 +141,21 @@ fn a_door_that_is_refused_says_why_and_has_no_service() {
     follow(&mut world, 1, &json!({"type": "NodePort"}));
     assert!(door(&mut world).is_some());
     world.exposure.types = from(json!(["LoadBalancer"]));
-    for (kind, ranges, words) in [
-        ("NodePort", json!([]), "exposure.types"),
-        ("LoadBalancer", json!([]), "a LoadBalancer needs them"),
-        ("LoadBalancer", json!(["all"]), "`all` is no network"),
-        ("ClusterIP", json!(["10.0.0.0/8"]), "no other type"),
+    let from_ranges = |kind: &str, ranges: &[&str]| json!({"type": kind, "sourceRanges": ranges});
+    let at = |address: &str| json!({"type": "ClusterIP", "addresses": ["[::1]", address]});
+    for (asked, words) in [
+        (from_ranges("NodePort", &[]), "exposure.types"),
+        (
+            from_ranges("LoadBalancer", &[]),
+            "a LoadBalancer needs them",
+        ),
+        (from_ranges("LoadBalancer", &["all"]), "`all` is no network"),
+        (from_ranges("ClusterIP", &["10.0.0.0/8"]), "no other type"),
+        (at("a:0"), "port of `a:0`"),
+        (at("[::1]:99999"), "port of `[::1]:99999`"),
     ] {
         let mut world = world.clone();
-        let status = follow(
-            &mut world,
-            1,
-            &json!({"type": kind, "sourceRanges": ranges}),
-        );
+        let status = follow(&mut world, 1, &asked);
         let said = &status.conditions[0];
         assert!(
             said.reason == "DoorRefused" && said.message.contains(words),

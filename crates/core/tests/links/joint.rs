@@ -171,13 +171,14 @@ fn no_site_keeps_the_link_from_ending_at_the_other() {
 
 #[test]
 fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
-    for (family, away, is_advised) in [
-        (Family::Stretch, 0, true),
-        (Family::Stretch, 1, false),
-        (Family::Peer, 0, false),
+    for (family, away, flows, is_advised) in [
+        (Family::Stretch, 0, false, true),
+        (Family::Stretch, 0, true, false),
+        (Family::Stretch, 1, false, false),
+        (Family::Peer, 0, false, false),
     ] {
         let mut world = joined(family);
-        world.sites[away].is_away = true;
+        (world.sites[away].is_away, world.flows) = (true, flows);
         settles(&mut world, "SiteAway", BOTH);
         let summary = world.link.status.unwrap().summary;
         assert_eq!(

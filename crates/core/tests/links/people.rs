@@ -248,3 +248,42 @@ fn a_switchover_that_is_withdrawn_adds_no_writer_to_the_one_that_was_released() 
     world.settle();
     assert_eq!(world.writable(), WEST);
 }
+
+#[test]
+fn a_switchover_that_hangs_names_the_member_that_it_waits_for() {
+    let mut world = World::linked();
+    world.flows = false;
+    world.write(0);
+    world.ask_for(Side::Target);
+    settles(&mut world, "SwitchingOver", [false; 2]);
+    world.sites[1].end.members[1].report = None;
+    world.operate(1, world.sites[1].half.clone());
+    world.wait(11);
+    world.round();
+    let (summary, name) = (
+        world.link.status.unwrap().summary,
+        &world.sites[1].end.members[1].name,
+    );
+    assert!(
+        summary.contains(&format!("{name} is not yet ready")),
+        "{summary}"
+    );
+}
+
+#[test]
+fn a_new_link_says_how_to_get_rid_of_what_is_left_of_the_last() {
+    let mut world = World::linked();
+    world.link.metadata.deletion_timestamp = Some(Time(world.now));
+    settles(&mut world, "LinkEnded", EAST);
+    world.link = World::new().link;
+    world.link.metadata.uid = Some("another".to_owned());
+    settles(&mut world, "AlreadyLinked", EAST);
+    assert!(
+        world
+            .link
+            .status
+            .unwrap()
+            .summary
+            .contains("is left. Delete that")
+    );
+}

@@ -73,7 +73,14 @@ impl<'a> Scene<'a> {
                 Ok(half)
             }
             Observed::Known(half) => {
-                let why = format!("it has the LinkHalf of another link, {}", half.spec.link);
+                let other = &half.spec.link;
+                let why = if half.spec.decision.phase == Phase::Ended {
+                    format!(
+                        "the LinkHalf of the deleted link {other} is left. Delete that, which lets the Database take writes"
+                    )
+                } else {
+                    format!("it has the LinkHalf of another link, {other}")
+                };
                 Err(self.obstacle(side, "AlreadyLinked", why))
             }
             Observed::Absent => Err(self.obstacle(side, "WaitsForSite", "it has no LinkHalf yet")),
@@ -210,7 +217,7 @@ impl<'a> Scene<'a> {
         if self.status.abandoned_generation.is_some()
             && self.status.abandoned_generation == self.link.metadata.generation
         {
-            let why = "it did not get all data in time. Set spec.writer back; then try again, maybe with more spec.timeoutSeconds";
+            let why = "not every member of both had confirmed all data in time. Set spec.writer back; then try again, maybe with more spec.timeoutSeconds";
             return Err(self.obstacle(mirror, "SwitchoverAbandoned", why));
         }
         self.compatible()?;

@@ -1,6 +1,6 @@
 //! What a link's status says.
 
-use backlot_api::link::{DatabaseLinkStatus, Family, Lag, LinkRole, Phase, Side};
+use backlot_api::link::{DatabaseLinkStatus, Family, Flow, Lag, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 
 use super::decide::{may_force, may_reseed};
@@ -10,6 +10,8 @@ use crate::status::{conditions, verdict};
 
 /// Time that sites have to take up a decision.
 const STEP: SignedDuration = SignedDuration::from_secs(30);
+/// Time that a switchover takes when all is well.
+const SWITCHOVER: SignedDuration = SignedDuration::from_secs(10);
 
 pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
     let (ready, risk) = (ready(scene), split_brain(scene));
@@ -76,8 +78,10 @@ fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
 
 fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     let spec = &scene.link.spec;
-    let has_all = scene.current(Side::Target).is_ok_and(|it| it.whole);
-    if spec.family != Family::Stretch || reason != "SiteAway" || !has_all {
+    let is_left_alone = scene
+        .current(Side::Target)
+        .is_ok_and(|it| it.whole && it.flow != Some(Flow::Replicating));
+    if spec.family != Family::Stretch || reason != "SiteAway" || !is_left_alone {
         return (reason, why);
     }
     let how = format!(
@@ -139,12 +143,7 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
                 .into_iter()
                 .try_for_each(|it| scene.heard(it).map(drop))
                 .map_err(or_force)?;
-            let step = if scene.token().is_some() {
-                "is fenced, and the last data moves"
-            } else {
-                "is being fenced"
-            };
-            not("SwitchingOver", format!("{from} {step}"))
+            not("SwitchingOver", format!("{from} {}", progress(scene)))
         }
         Phase::Forced => {
             scene.applied(writer).map_err(or_force)?;
@@ -162,6 +161,21 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
             .exchanging()
             .map_err(|it| with_release(scene, it))
             .map(|()| well("and")),
+    }
+}
+
+/// How far the writer of a switchover is; and who is waited for, once that takes longer than usual.
+fn progress(scene: &Scene<'_>) -> String {
+    let writer = scene.decision.writer;
+    let (step, awaited) = match scene.token() {
+        Some(_) => ("is fenced, and the last data moves", writer.other()),
+        None => ("is being fenced", writer),
+    };
+    match scene.applied(awaited) {
+        Err((_, why)) if scene.now.duration_since(scene.decision.since.0) > SWITCHOVER => {
+            format!("{step}; {why}. To give up, set spec.writer back")
+        }
+        _ => step.to_owned(),
     }
 }
 

@@ -196,7 +196,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
             Some(false) => Err((
                 "NotEmpty",
                 format!(
-                    "a link replaces no data that clients have made; use a new Database{any_words}"
+                    "a link replaces no data that clients have made; use a new Database, with new volumes{any_words}"
                 ),
             )),
             None => Err((
