@@ -125,6 +125,7 @@ public class Accounts {
   public static void makeKeyspace(String name, boolean isOfApp) {
     if (Schema.instance.getKeyspaceMetadata(name) != null) return;
     Link.checkKeyspacesMayChange();
+    if (Guest.isParting()) throw new IllegalStateException(Guest.PARTING);
     var rights = DatabaseDescriptor.getAuthorizer();
     var it = DataResource.keyspace(name);
     var by = AuthenticatedUser.SYSTEM_USER;
@@ -136,6 +137,7 @@ public class Accounts {
 
   public static void removeKeyspace(String name) {
     if (Link.isGuest()) throw new IllegalStateException("it is the source's, too: drop it there");
+    if (Guest.isParting()) throw new IllegalStateException(Guest.PARTING);
     Restore.query("DROP KEYSPACE IF EXISTS " + ColumnIdentifier.maybeQuote(name));
   }
 

@@ -3,6 +3,8 @@ import java.util.*;
 import java.util.concurrent.*;
 import org.apache.cassandra.auth.*;
 import org.apache.cassandra.config.DatabaseDescriptor;
+import org.apache.cassandra.db.SystemKeyspace;
+import org.apache.cassandra.gms.ApplicationState;
 import org.apache.cassandra.locator.DynamicEndpointSnitch;
 import org.apache.cassandra.schema.*;
 import org.apache.cassandra.service.StorageService;
@@ -15,6 +17,10 @@ import org.apache.cassandra.utils.FBUtilities;
 class Guest {
   static final String TOO_OLD = "the guests were behind for ten days, and would bring deleted"
       + " records back: delete the link, and make one to an empty Database";
+  static final String PARTING = "A former guest changes no schema until all its members have heard"
+      + " of the link's end: bring back those that are away, or have them replaced";
+  /** In gossip, the note `met`: the hour in which the member last had all of the source's data. */
+  static final ApplicationState MET = ApplicationState.X9;
   static volatile Set<String> compared = Set.of();
   static volatile String failure = "";
   static Future<?> work = CompletableFuture.completedFuture(null);
@@ -28,6 +34,27 @@ class Guest {
   /** By the default of `gc_grace_seconds`. */
   static boolean isTooOld() {
     return !Site.note("met").isEmpty() && hour() - Long.parseLong(Site.note("met")) >= 240;
+  }
+
+  /** One that is added later gets its data from the other guests, however old that is. */
+  static boolean lacksAge() {
+    return Link.isGuest() && !Site.isClosed() && Site.note("met").isEmpty();
+  }
+
+  static void shareAge() throws Exception {
+    if (lacksAge() || !Site.isClosed() && !SystemKeyspace.bootstrapComplete()) {
+      var oldest = Site.members().stream().filter(Site::isUp).map(it -> Link.told(it, MET))
+          .filter(it -> !it.isEmpty()).mapToLong(Long::parseLong).min();
+      if (oldest.isPresent()) Site.note("met", "" + oldest.getAsLong());
+    }
+    Link.tell(MET, Site.note("met"));
+  }
+
+  /** Whether it is released, and another member may still carry its schema to the source. */
+  static boolean isParting() {
+    return Link.wanted != null && !Site.GUEST_OF.isEmpty() && !Link.isGuest()
+        && !Link.allTell(Link.id()) && Schema.instance.distributedKeyspaces().stream()
+            .anyMatch(it -> !Link.formerEnds(it).isEmpty());
   }
 
   static boolean isFilled() {
@@ -55,8 +82,8 @@ class Guest {
     if (Site.isClosed()) open();
     if (!Link.isGuest()) return;
     var runs = runs();
-    if (Link.isInTouch() && (compared.containsAll(runs) || Site.note("met").isEmpty()))
-      Site.note("met", "" + hour());
+    boolean isFirst = Site.isClosed() && Site.note("met").isEmpty();
+    if (Link.isInTouch() && (compared.containsAll(runs) || isFirst)) Site.note("met", "" + hour());
     boolean isCalm = runs.equals(lastRuns) && Link.isInTouch() && Link.hasTheirSchema()
         && Link.isSettled() && Tunnel.HEARD.values().stream().allMatch(Tunnel.Card::settled);
     lastRuns = runs;

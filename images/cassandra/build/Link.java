@@ -33,7 +33,7 @@ public class Link {
   static volatile boolean isLoaded;
   /** Whether the two have had one schema since they last met. */
   static volatile boolean hasMerged;
-  static Set<String> met = Set.of();
+  static Set<String> met = Set.of(), lastHosts = Set.of();
   static boolean dropsHints;
   static int secondsOfOtherSchema;
 
@@ -87,7 +87,8 @@ public class Link {
   }
 
   public static boolean isFenced() {
-    return wanted != null && (wanted.role.equals("Fenced") || wanted.role.equals("Seeding"));
+    String role = wanted == null ? "" : wanted.role;
+    return role.equals("Fenced") || role.equals("Seeding") || role.equals("Guest") && !isGuest();
   }
 
   static String id() {
@@ -145,14 +146,21 @@ public class Link {
     return isNormal() && !Site.isMoving() && Site.members().size() >= wanted.joined;
   }
 
-  static String told(InetAddressAndPort member) {
+  static String told(InetAddressAndPort member, ApplicationState topic) {
     var state = Gossiper.instance.getEndpointStateForEndpoint(member);
-    var value = state == null ? null : state.getApplicationState(TOLD);
+    var value = state == null ? null : state.getApplicationState(topic);
     return value == null ? "" : value.value;
   }
 
+  static void tell(ApplicationState topic, String text) {
+    if (!told(FBUtilities.getBroadcastAddressAndPort(), topic).equals(text))
+      Gossiper.instance.addLocalApplicationState(topic,
+          StorageService.instance.valueFactory.datacenter(text));
+  }
+
   static boolean allTell(String beginning) {
-    return isSettled() && Site.members().stream().allMatch(it -> told(it).startsWith(beginning));
+    return isSettled()
+        && Site.members().stream().allMatch(it -> told(it, TOLD).startsWith(beginning));
   }
 
   static synchronized void tend() {
@@ -162,10 +170,8 @@ public class Link {
         return;
       }
       forgetStrangers();
-      String tells = id() + (Guest.isFilled() ? " filled" : "");
-      if (!told(FBUtilities.getBroadcastAddressAndPort()).equals(tells))
-        Gossiper.instance.addLocalApplicationState(TOLD,
-            StorageService.instance.valueFactory.datacenter(tells));
+      tell(TOLD, id() + (Guest.isFilled() ? " filled" : ""));
+      if (isGuest()) Guest.shareAge();
       long hintBytes = boundHints();
       refusal = wanted.serves ? refusal() : "";
       if (wanted.serves) talk(hintBytes);
@@ -200,7 +206,7 @@ public class Link {
     var cards = List.copyOf(Tunnel.HEARD.values());
     boolean isWelcome = refusal.isEmpty() && cards.stream().allMatch(it -> it.refusal().isEmpty());
     boolean isNew = Site.isClosed() && Site.others().isEmpty();
-    Tunnel.route(isWelcome && (!isNew || areAll(cards)) ? cards : List.of());
+    Tunnel.route(isWelcome && !Guest.lacksAge() && (!isNew || areAll(cards)) ? cards : List.of());
     Set<String> sees = new HashSet<>(), meets = new HashSet<>();
     for (var it : cards)
       if (Tunnel.ROUTES.containsKey(it.at()) && Site.isUp(it.at())
@@ -208,14 +214,15 @@ public class Link {
         sees.add(it.host());
         meets.add(it.host() + (isGuest() ? "" : it.run())); // one guest's doubt is that of all
       }
-    if (!met.containsAll(meets)) doubt();
+    Set<String> hosts = isNormal() ? Site.hosts().keySet() : Set.of();
+    if (!met.containsAll(meets) || !hosts.equals(lastHosts)) doubt(); // hints go with their member
     met = meets;
+    lastHosts = hosts;
     hasMerged = !sees.isEmpty() && (hasMerged || hasTheirSchema());
     Tunnel.own = new Tunnel.Card(wanted.id, wanted.number,
         FBUtilities.getBroadcastAddressAndPort().getHostAddressAndPort(),
         StorageService.instance.getLocalHostId(), Site.NAME, wanted.numbers,
-        isNormal() ? Site.hosts().keySet() : Set.of(), sees, "" + Schema.instance.getVersion(),
-        isSettled(), run, hintBytes, refusal);
+        hosts, sees, "" + Schema.instance.getVersion(), isSettled(), run, hintBytes, refusal);
     Tunnel.call();
     // Cassandra would ask after a minute.
     var other = cards.stream().filter(it -> sees.contains(it.host()))
@@ -241,7 +248,8 @@ public class Link {
   /** Why the two must not meet; empty if they may. */
   static String refusal() {
     if (isGuest()) return Guest.isTooOld() ? Guest.TOO_OLD : "";
-    if (wanted.role.equals("Guest")) return "a guest was founded anew: delete the link";
+    if (wanted.role.equals("Guest"))
+      return "a guest's volume is not of this link: replace the member, or delete the link";
     if (Site.PORT == Site.port(wanted.id)) return "both ends have one port: make the link anew";
     if (Site.isClosed()) return "the source is still leaving its last link";
     if (!Site.others().isEmpty()) return "";
@@ -285,8 +293,7 @@ public class Link {
         .distinct().count();
     for (var it : Schema.instance.distributedKeyspaces()) {
       int own = Site.ownCopies(it);
-      var former = Site.copies(it).keySet();
-      former.removeAll(List.of(Site.NAME, "dc-" + id()));
+      var former = formerEnds(it);
       if (Site.isSimple(it)) {
         boolean staysPut = racks == 1 || own == 1 || own >= members.size();
         if (hasParted && wanted.serves && staysPut) alter(it.name, Site.NAME, own);
@@ -295,6 +302,12 @@ public class Link {
         doubt();
       } else if (hasParted) for (String name : former) alter(it.name, name, 0);
     }
+  }
+
+  static Set<String> formerEnds(KeyspaceMetadata keyspace) {
+    var names = Site.copies(keyspace).keySet();
+    names.removeAll(List.of(Site.NAME, "dc-" + id()));
+    return names;
   }
 
   static void alter(String keyspace, String dataCentre, int copies) throws Exception {

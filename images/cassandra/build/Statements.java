@@ -35,23 +35,25 @@ public class Statements implements QueryHandler {
     try {
       if (Link.isFenced())
         throw new UnauthorizedException("A client has no MODIFY permission while a link fences");
-      if (it instanceof CreateKeyspaceStatement || it instanceof AlterKeyspaceStatement)
+      var by = state.getClientState();
+      if (it instanceof AlterSchemaStatement change && Guest.isParting())
+        checkChangesNothing(change, by, Guest.PARTING);
+      else if (it instanceof CreateKeyspaceStatement || it instanceof AlterKeyspaceStatement)
         checkCopies((AlterSchemaStatement) it);
       else if (it instanceof AlterSchemaStatement change && Link.isGuest() && !Link.hasMerged)
-        checkChangesNothing(change, state.getClientState());
+        // Of a table that both ends make in a cut, one would be dropped with its rows.
+        checkChangesNothing(change, by, "A guest changes no schema while it is cut off");
       return work.get();
     } finally {
       if (!isOfRows) CHANGES.decrementAndGet();
     }
   }
 
-  /** Of a table that both ends make in a cut, one would be dropped with its rows. */
-  static void checkChangesNothing(AlterSchemaStatement it, ClientState by) {
+  static void checkChangesNothing(AlterSchemaStatement it, ClientState by, String refusal) {
     it.authorize(by);
     it.validate(by);
     var before = Schema.instance.distributedKeyspaces();
-    if (!it.apply(before).equals(before))
-      throw new InvalidRequestException("A guest changes no schema while it is cut off");
+    if (!it.apply(before).equals(before)) throw new InvalidRequestException(refusal);
   }
 
   /** No statement takes the copies of an end away, or spreads one set of them over both. */

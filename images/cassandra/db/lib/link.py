@@ -8,6 +8,7 @@ from sdk import done, env, later, members
 
 DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
+UNSEEDED = "a guest's volume is not of its link: replace the member, or make Database and link anew"
 
 
 def note(name):
@@ -41,16 +42,21 @@ def tell():
     write("/run/db/link", dumps(wanted))
 
 
+def is_unseeded():
+    return env.get("DB_LINK_ROLE") == "Guest" and note("guest") != ID
+
+
 def learn_site():
     """A new member is of the others' data centre, which an earlier link may have named."""
-    if not ID or env["DB_FOUNDED"] != "true" or not others.peers:
+    if env["DB_FOUNDED"] != "true" or not others.peers:
         return
     rows, _ = others.read("SELECT data_center FROM system.local")
-    if not rows:
+    if rows:
+        write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
+    elif ID:  # a Database that knows of no link does not wait for this
         hint = "; if the guests wait for this one's lost volume, make Database and link anew"
         is_guest = env["DB_LINK_ROLE"] == "Guest"
         later(f"no other member serves and tells its data centre{hint if is_guest else ''}", 5)
-    write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
 
 
 def seed():

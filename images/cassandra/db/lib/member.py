@@ -95,6 +95,8 @@ def health():
         now = "STARTING"
     if now == "STARTING":
         report("unknown", "Loading", "the server reads its data", "starting")
+    if link.is_unseeded():  # it was started by the old view on its volume
+        report("unknown", "NotSeeded", link.UNSEEDED, ready=False)
     if link.note("closed"):
         why = "guests serve when all have their data; if a release does not end this, begin anew"
         report("unknown", "WaitingForData", why, ready=False)
@@ -124,6 +126,8 @@ def prepare():
         file.write(key + certificate)
     is_used, host = env["DB_VOLUME_STARTED"] == "true", env["DB_SELF_ENGINE_ID"]
     link.tell()
+    if is_used and link.is_unseeded():
+        holds("foreign", link.UNSEEDED)
     if link.note("closed"):  # a guest that waits for its data
         wait_for_room(DATA)
         holds("existing")
