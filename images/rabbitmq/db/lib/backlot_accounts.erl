@@ -9,7 +9,7 @@
 -export([boot/1, keep/1, add_virtual_host/2]).
 -export([user_login_authentication/2, user_login_authorization/2,
          check_vhost_access/3, check_resource_access/4, check_topic_access/4, state_can_expire/0]).
--include_lib("rabbit_common/include/rabbit.hrl").
+-include("backlot_link.hrl").
 
 boot(File) ->
     Backends = [backlot_door, {backlot_secrets, rabbit_auth_backend_internal}, ?MODULE],
@@ -98,6 +98,11 @@ check_vhost_access(#auth_user{username = Name}, VHost, _) ->
 %% These exchanges carry the broker's log, its events, and traces of all messages.
 check_resource_access(_, #resource{kind = exchange, name = <<"amq.rabbitmq.", _/binary>>}, _, _) ->
     false;
+%% These are a link's, or will be. Its outboxes have the messages of all exchanges.
+check_resource_access(_, #resource{virtual_host = ?HOST, name = <<?NAME, _/binary>>}, _, _) ->
+    false;
+check_resource_access(_, ?QUEUE(<<"federation: ", _/binary>>), _, _) -> false;
+check_resource_access(_, ?EXCHANGE(<<"federation: ", _/binary>>), _, _) -> false;
 check_resource_access(#auth_user{username = Name}, Resource, Right, _) ->
     #resource{virtual_host = VHost, kind = Kind, name = Object} = Resource,
     lists:any(fun({Has, {Host, Of, Regex}}) ->

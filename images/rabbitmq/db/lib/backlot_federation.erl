@@ -38,6 +38,7 @@ start() ->
 install() ->
     [rabbit_registry:register(runtime_parameter, Kind, ?MODULE)
      || Kind <- [?UPSTREAM, <<"federation-upstream-set">>]],
+    rabbit_registry:register(channel_interceptor, ?LINK, backlot_bindings),
     % It would restart all links whenever a member starts, as that sets the cluster's name again.
     _ = rabbit_federation_event:remove_handler(),
     gen_event:add_handler(rabbit_event, ?MODULE, []).

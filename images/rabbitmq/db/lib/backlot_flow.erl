@@ -67,6 +67,7 @@ inbound(X = #exchange{name = ?EXCHANGE(Name)}, Links) ->
                                        "federation-upstream=" ?NAME,
                                        [rabbit_policy:name(X), Name])}];
         {_, []} ->
+            backlot_bindings:weed(X#exchange.name),
             % Nobody takes a link over when two members stop at once.
             Its =:= [] andalso (catch rabbit_federation_exchange_link_sup_sup:start_child(X)),
             [{'Connecting', ["exchange ", Name, " is not connected to the peer"

@@ -7,9 +7,10 @@
 -include("backlot_link.hrl").
 -define(BY, ?INTERNAL_USER).
 -define(PARAMETERS, rabbit_runtime_parameters).
-%% The global parameters with the id of the link that all this was made for, and of earlier ones.
--define(ID, 'backlot:link').
--define(ENDED, 'backlot:link.ended').
+%% Notes of the id of the link that all this was made for, and of earlier ones. They are rows of
+%% the parameters, with keys of a shape that no client and no import can list, set or clear.
+-define(ID, {?MODULE, id}).
+-define(ENDED, {?MODULE, ended}).
 -define(TOP, 1000000000).
 
 %% `link-apply`: whether anything has changed.
@@ -24,7 +25,7 @@ take(Request = #{<<"link">> := Link = #{<<"id">> := Id}}) ->
     locked(fun() ->
         be_current(Link),
         [erpc:call(Node, backlot_federation, start, []) || Node <- rabbit_nodes:all_running()],
-        is_made(Link) orelse begin take_apart(), ?PARAMETERS:set_global(?ID, Id, ?BY) end,
+        is_made(Link) orelse begin take_apart(), note(?ID, Id) end,
         define(Request) or door(Link)
     end);
 take(_) -> false.
@@ -37,8 +38,7 @@ status(Request = #{<<"link">> := Link = #{<<"role">> := <<"Writer">>}}) ->
          locked(fun() -> {is_made(Link), is_made(Link) andalso define(Request)} end) of
         false -> #{};
         {true, _} -> backlot_flow:read(pattern(Link), serves(Link));
-        {false, _} -> #{flow => 'Stalled', message => <<"the global parameter " ?NAME " is gone: "
-                                                        "unless the link ends, make it anew">>}
+        {false, _} -> #{flow => 'Stalled', message => <<"another member has ended the link">>}
     end;
 status(_) -> #{}.
 
@@ -49,11 +49,13 @@ locked(Work) ->
     end.
 %% A member that was away must not take a later link apart.
 be_current(#{<<"id">> := Id}) ->
-    lists:member(Id, ended()) andalso global(?ID, Id) =/= Id andalso
+    lists:member(Id, noted(?ENDED)) andalso not lists:member(noted(?ID), [[], Id]) andalso
         backlot:later("the other members have a later link").
-ended() -> global(?ENDED, []).
-global(Key, Else) -> case ?PARAMETERS:value_global(Key) of not_found -> Else; It -> It end.
-is_made(#{<<"id">> := Id}) -> ?PARAMETERS:value_global(?ID) =:= Id.
+noted(Key) -> case mnesia:dirty_read(?PARAMETERS, Key) of [{_, _, It}] -> It; [] -> [] end.
+note(Key, Value) ->
+    Row = #runtime_parameters{key = Key, value = Value},
+    rabbit_misc:execute_mnesia_transaction(fun() -> mnesia:write(?PARAMETERS, Row, write) end).
+is_made(#{<<"id">> := Id}) -> noted(?ID) =:= Id.
 serves(Link) -> maps:get(<<"serves">>, Link, false).
 door(Link) -> backlot_door:keep(case serves(Link) of true -> pattern(Link); false -> closed end).
 
@@ -120,11 +122,8 @@ queue(Name) ->
 
 %% Every member does it once its door is closed, so the last finds all that the peer has made.
 take_apart() ->
-    Id = ?PARAMETERS:value_global(?ID),
-    Id =:= not_found orelse begin
-        ?PARAMETERS:set_global(?ENDED, lists:sublist([Id | ended()], 10), ?BY),
-        ?PARAMETERS:clear_global(?ID, ?BY)
-    end,
+    Id = noted(?ID),
+    Id =:= [] orelse begin note(?ENDED, lists:sublist([Id | noted(?ENDED)], 10)), note(?ID, []) end,
     Parameters = [ok = case without(Row) of
                       [] -> ?PARAMETERS:clear_any(?HOST, Kind, Name, ?BY);
                       [{_, _, Rest}] -> ?PARAMETERS:set_any(?HOST, Kind, Name, Rest, ?BY)
