@@ -21,7 +21,10 @@ import (
 	"go.uber.org/zap"
 )
 
-const fenceFile = "/data/etcd/fenced"
+const (
+	fenceFile = "/data/etcd/fenced"
+	linkFile  = "/data/etcd/linked"
+)
 
 var (
 	fenced = &lease.Frozen
@@ -54,6 +57,8 @@ func (s *EtcdServer) startLink() {
 	}
 	_, err := os.Stat(fenceFile)
 	fenced.Store(!os.IsNotExist(err))
+	_, err = os.Stat(linkFile)
+	linked.Store(!os.IsNotExist(err))
 	os.Remove(path)
 	socket, err := net.Listen("unix", path)
 	if err != nil {
@@ -64,7 +69,7 @@ func (s *EtcdServer) startLink() {
 	verbs.Handle("/apply", l.verb(l.apply))
 	verbs.Handle("/seed", l.verb(l.seed))
 	verbs.Handle("/status", l.verb(l.status))
-	s.serveLink(socket, verbs)
+	s.serveLink(socket, &http.Server{Handler: verbs})
 }
 
 func (l *link) apply(ctx context.Context, o order) (any, error) {
@@ -92,6 +97,9 @@ func (l *link) apply(ctx context.Context, o order) (any, error) {
 		}
 	}
 	err := setFence(!writes)
+	if err == nil {
+		err = noteLinked()
+	}
 	if err == nil && o.Serves && l.door == nil {
 		l.door, err = l.s.openDoor(o)
 	}
@@ -170,11 +178,17 @@ func setFence(isUp bool) error {
 	return err
 }
 
-func (s *EtcdServer) serveLink(socket net.Listener, handler http.Handler) *http.Server {
-	untilStop := func(net.Listener) context.Context { return s.ctx }
-	server := &http.Server{Handler: handler, BaseContext: untilStop}
+// noteLinked is for the next start, when clients come before `link-apply`.
+func noteLinked() error {
+	if linked.Load() {
+		return os.WriteFile(linkFile, nil, 0o660)
+	}
+	return os.RemoveAll(linkFile)
+}
+
+func (s *EtcdServer) serveLink(socket net.Listener, server *http.Server) {
+	server.BaseContext = func(net.Listener) context.Context { return s.ctx }
 	go server.Serve(socket)
-	return server
 }
 
 // jsonHandler does the work so that etcd does not close its store meanwhile.

@@ -69,6 +69,8 @@ func (c *copier) status(token string) object {
 	said := object{"flow": now.flow, "message": now.message}
 	if now.head > 0 {
 		said["lag"] = now.head - now.has
+	}
+	if !now.inStep.IsZero() { // A new leader cannot know for how long it has been behind.
 		said["lagSeconds"] = int(now.heard.Sub(now.inStep).Seconds())
 	}
 	if token != "" {
@@ -79,10 +81,10 @@ func (c *copier) status(token string) object {
 }
 
 func (c *copier) run(ctx context.Context) {
-	for c.inStep = time.Now(); ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		now, pause := progress{flow: "Connecting"}, 500*time.Millisecond
 		if !c.s.isLeader() {
-			c.trusted, c.inStep = "", time.Now()
+			c.trusted, c.inStep = "", time.Time{}
 		} else if err := c.step(ctx); err == nil {
 			continue
 		} else {
@@ -149,7 +151,7 @@ func (c *copier) compare(ctx context.Context, r record, revision int64) error {
 	if c.progress.Load().flow == "Replicating" {
 		c.progress.Store(&progress{flow: "Connecting", message: "the two compare their data"})
 	}
-	said, err := c.ask(ctx, "sum", question{Base: revision}, 5*time.Minute)
+	said, err := c.ask(ctx, "sum", question{Base: revision}, sumLimit)
 	if err != nil {
 		return err
 	}

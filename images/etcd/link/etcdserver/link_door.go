@@ -1,6 +1,7 @@
 // What a writer's members tell the mirror, which comes through the tunnel.
 //
-// Invariant: it only reads, a page at a time, and answers only with a quorum.
+// Invariant: it only reads, and answers only with a quorum. Whatever the peer does, it has one
+// connection and one page in memory.
 
 package etcdserver
 
@@ -14,12 +15,13 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/lease"
 	"go.etcd.io/etcd/mvcc"
 )
+
+const sumLimit = 5 * time.Minute // The longest that a mirror waits for an answer.
 
 // diverged is an error that only a seed mends.
 type diverged string
@@ -43,7 +45,8 @@ type door struct {
 	s                 *EtcdServer
 	id, password, run string
 	server            *http.Server
-	turn              sync.Mutex // The store is read for one request at a time.
+	turn              chan struct{} // Held from a request's body to the end of its answer.
+	hangUp            func()        // Ends the latest connection.
 }
 
 func (s *EtcdServer) openDoor(o order) (*door, error) {
@@ -59,11 +62,33 @@ func (s *EtcdServer) openDoor(o order) (*door, error) {
 		return nil, err
 	}
 	d := &door{s: s, id: o.ID, password: o.Password, run: fmt.Sprintf("%x", run)}
-	d.server = s.serveLink(socket, d)
+	d.turn, d.hangUp = make(chan struct{}, 1), func() {}
+	d.server = &http.Server{Handler: d, ConnContext: d.admit, MaxHeaderBytes: 4 << 10,
+		ReadHeaderTimeout: 10 * time.Second, WriteTimeout: sumLimit, IdleTimeout: sumLimit}
+	s.serveLink(socket, d.server)
 	return d, nil
 }
 
+// admit ends the connection before. Only the mirror's leader copies, and what a former one has
+// left open must not keep out the next.
+func (d *door) admit(ctx context.Context, connection net.Conn) context.Context {
+	d.hangUp()
+	ctx, cancel := context.WithCancel(ctx)
+	d.hangUp = func() {
+		cancel()
+		connection.(*net.TCPConn).SetLinger(0) // Else the kernel keeps what was not sent.
+		connection.Close()
+	}
+	return ctx
+}
+
 func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	select {
+	case d.turn <- struct{}{}:
+		defer func() { <-d.turn }()
+	case <-r.Context().Done():
+		panic(http.ErrAbortHandler)
+	}
 	_, password, _ := r.BasicAuth()
 	switch {
 	case !strings.HasPrefix(r.RemoteAddr, "127.3.0.1:"),
@@ -84,6 +109,7 @@ func (d *door) page(ctx context.Context, q question) (any, error) {
 		select {
 		case <-d.s.applyWait.Wait(next):
 		case <-time.After(time.Second):
+		case <-ctx.Done():
 		}
 	}
 	if err := d.s.linearizableReadNotify(ctx); err != nil {
@@ -92,8 +118,6 @@ func (d *door) page(ctx context.Context, q question) (any, error) {
 	if q.Base == 0 {
 		q.Base = d.s.KV().Rev()
 	}
-	d.turn.Lock()
-	defer d.turn.Unlock()
 	page, err := d.s.KV().(mvcc.Log).Page(q.From, q.Base)
 	leases := map[int64]int64{}
 	for _, it := range page.Events {
@@ -116,8 +140,6 @@ func (d *door) sum(ctx context.Context, q question) (any, error) {
 			return nil, diverged("the writer lacks the key " + recordKey + ": where it took over")
 		}
 	}
-	d.turn.Lock()
-	defer d.turn.Unlock()
 	sum, err := d.s.sumAt(ctx, q.Base)
 	return reply{Run: d.run, Base: q.Base, Sum: sum}, forMirror(err)
 }
