@@ -1,6 +1,6 @@
 //! Links whose ends both take writes.
 
-use backlot_api::link::{Family, LinkRole, Phase, Side};
+use backlot_api::link::{Family, Flow, LinkRole, Phase, Side};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::world::{World, grant};
@@ -171,15 +171,19 @@ fn no_site_keeps_the_link_from_ending_at_the_other() {
 
 #[test]
 fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
-    for (family, away, flows, is_advised) in [
-        (Family::Stretch, 0, false, true),
-        (Family::Stretch, 0, true, false),
-        (Family::Stretch, 1, false, false),
-        (Family::Peer, 0, false, false),
+    for (family, away, flow, is_advised) in [
+        (Family::Stretch, 0, Flow::Connecting, true),
+        (Family::Stretch, 0, Flow::Replicating, false),
+        (Family::Stretch, 0, Flow::CatchingUp, false),
+        (Family::Stretch, 1, Flow::Connecting, false),
+        (Family::Peer, 0, Flow::Connecting, false),
     ] {
         let mut world = joined(family);
-        (world.sites[away].is_away, world.flows) = (true, flows);
-        settles(&mut world, "SiteAway", BOTH);
+        world.sites[away].is_away = true;
+        let half = world.sites[1].half.as_mut().unwrap();
+        half.status.as_mut().unwrap().flow = Some(flow);
+        world.round();
+        assert_eq!(world.reason("Ready"), "SiteAway");
         let summary = world.link.status.unwrap().summary;
         assert_eq!(
             summary.contains("delete the LinkHalf"),

@@ -70,7 +70,7 @@ pub fn step(link: &DatabaseLink, halves: &[Observed<LinkHalf>; 2], now: Timestam
     // Nobody writes meanwhile.
     let is_urgent = phase == Phase::Switching || !is_told(scene.decision.writer);
     let milliseconds = match age {
-        ..10 if is_urgent && are_heard => 25,
+        0..10 if is_urgent && are_heard => 25,
         ..60 if is_urgent && are_heard => 100,
         ..60 => 1000,
         _ if phase == Phase::Switching => 1000,

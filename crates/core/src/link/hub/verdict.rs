@@ -80,7 +80,7 @@ fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     let spec = &scene.link.spec;
     let is_left_alone = scene
         .current(Side::Target)
-        .is_ok_and(|it| it.whole && it.flow != Some(Flow::Replicating));
+        .is_ok_and(|it| it.whole && !matches!(it.flow, Some(Flow::Replicating | Flow::CatchingUp)));
     if spec.family != Family::Stretch || reason != "SiteAway" || !is_left_alone {
         return (reason, why);
     }
