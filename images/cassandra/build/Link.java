@@ -249,7 +249,7 @@ public class Link {
   static String refusal() {
     if (isGuest()) return Guest.isTooOld() ? Guest.TOO_OLD : "";
     if (wanted.role.equals("Guest"))
-      return "a guest's volume is not of this link: replace the member, or delete the link";
+      return "a guest's volume is not of this link: replace the member";
     if (Site.PORT == Site.port(wanted.id)) return "both ends have one port: make the link anew";
     if (Site.isClosed()) return "the source is still leaving its last link";
     if (!Site.others().isEmpty()) return "";

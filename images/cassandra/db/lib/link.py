@@ -31,9 +31,11 @@ def write(path, text):
 def tell():
     if not ID:
         return
+    if is_unseeded() and not note("unseeded") and os.path.exists(f"{DATA}/data/system"):
+        write(f"{DATA}/unseeded", ID)  # else it would be a second ring after the link's end
     wanted = {
         "id": ID,
-        "role": env["DB_LINK_ROLE"],
+        "role": "Guest" if note("unseeded") else env["DB_LINK_ROLE"],
         "serves": env["DB_LINK_SERVES"] == "true",
         "number": int(env["DB_SELF_NUMERIC_ID"]),
         "numbers": [it["number"] for it in members() if it["state"] != "new"],
@@ -43,7 +45,7 @@ def tell():
 
 
 def is_unseeded():
-    return env.get("DB_LINK_ROLE") == "Guest" and note("guest") != ID
+    return note("unseeded") or env.get("DB_LINK_ROLE") == "Guest" and note("guest") != ID
 
 
 def learn_site():
