@@ -128,10 +128,7 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
             Act::Wait
         };
     }
-    let same_term = match (order, under) {
-        (Order::Lead { term, .. }, Order::Lead { term: present, .. }) => term == present,
-        _ => false,
-    };
+    let same_term = lead_one_term(order, under);
     let (leads, is_to_write) = (
         matches!(under, Order::Lead { .. }),
         facts.lead == Lead::Writing,
@@ -153,9 +150,7 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
     // Somebody else may have told it to take no more writes.
     let was_deposed =
         leads && (facts.led != facts.lead || is_to_write && facts.writable == Some(false));
-    // Who confirms writes is no news to a leader that takes none: it is told before its promotion.
-    let is_told = order == under || same_term && !is_to_write;
-    if is_told && facts.is_done && !was_deposed {
+    if !is_news(order, under, facts.lead) && facts.is_done && !was_deposed {
         return Act::Done;
     }
     match order {
@@ -169,6 +164,16 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
         Order::Lead { .. } if is_to_write => Act::Call(Verb::Promote),
         Order::Lead { .. } => Act::Call(Verb::LinkFollow),
     }
+}
+
+fn lead_one_term(order: &Order, under: &Order) -> bool {
+    matches!((order, under), (Order::Lead { term, .. }, Order::Lead { term: present, .. }) if term == present)
+}
+
+/// Whether an engine that is `under` one order must be told of `order`. Who confirms writes is no news to a leader that takes
+/// none: it is told before its promotion.
+pub fn is_news(order: &Order, under: &Order, lead: Lead) -> bool {
+    order != under && (lead == Lead::Writing || !lead_one_term(order, under))
 }
 
 /// The order that an engine is under which is started while `order` holds: it follows at once, but takes

@@ -401,7 +401,8 @@ impl State {
     /// order, who confirms writes, follows the first.
     pub fn is_changing_role(&self) -> bool {
         let (session, order) = (&self.session, self.election.as_ref());
-        let is_due = !session.is_done || order.is_some_and(|order| *order != session.under);
+        let is_due = !session.is_done
+            || order.is_some_and(|order| election::is_news(order, &session.under, self.lead()));
         let is_new = self.ordered_at.is_some_and(|at| at.elapsed() < NEXT_ORDER);
         is_new || self.is_electing() && is_due
     }
