@@ -199,15 +199,15 @@ impl Pair {
         Ok(Err(complaints.join("; with the other password: ")))
     }
 
-    /// Whether a client of the mirror finds all of so many records.
-    pub fn mirror_has(&self, records: u32) -> Result<bool> {
-        Ok(self.on_mirror("verify", records, READING)?.is_ok())
+    /// Has a client of the mirror look for so many records. The inner error is its complaint.
+    pub fn read_mirror(&self, records: u32) -> Result<Result<(), String>> {
+        self.on_mirror("verify", records, READING)
     }
 
     /// Whether some of so many records are missing there. Fails if the mirror cannot be read, which would prove nothing.
     pub fn mirror_lacks(&self, records: u32) -> Result<bool> {
         self.wait_read("the mirror can be read", 1)?;
-        Ok(!self.mirror_has(records)?)
+        Ok(self.read_mirror(records)?.is_err())
     }
 
     /// The writer has all records and takes more, which arrive at the mirror.
@@ -225,7 +225,7 @@ impl Pair {
     fn wait_read(&self, what: &str, records: u32) -> Result<()> {
         let (kit, mut last) = (&self.mirror, String::new());
         let arrived = kit.wait(what, kit.patience, || {
-            let read = self.on_mirror("verify", records, READING)?;
+            let read = self.read_mirror(records)?;
             Ok(read.map_err(|said| last = said).ok())
         });
         arrived.map_err(|error| anyhow!("{error:#}{last}"))

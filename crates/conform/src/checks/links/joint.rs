@@ -1,6 +1,6 @@
 //! Two Databases that both take writes, as a stretch or as peers (SPEC §5.13). Between checks the pair's `writer` is the source.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::link::{Family, Flow, LinkRole};
 
 use super::any_family::{STRANDED, release};
@@ -13,10 +13,7 @@ pub fn joined(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     pair.wait_replicating()?;
     if pair.is_of(Family::Stretch) {
-        ensure!(
-            pair.mirror_has(pair.writer.records)?,
-            "the link is Ready, and the guests lack records from before it"
-        );
+        pair.read_mirror(pair.writer.records)?.map_err(|said| anyhow!("the link is Ready, and the guests lack records from before it, or do not answer: {said}"))?;
     }
     goes_on(pair)
 }
@@ -89,11 +86,13 @@ fn strand(pair: &mut Pair) -> Result<()> {
 /// Without a grant nothing passes and the link says so. The source goes on, and what it took arrives afterwards.
 pub fn cut(pair: &mut Pair) -> Result<()> {
     strand(pair)?;
-    // Guests that are cut off need not serve.
-    ensure!(
-        !pair.mirror_has(pair.writer.records)?,
-        "records arrive without a grant"
-    );
+    let lacks = if pair.is_of(Family::Stretch) {
+        // Guests that are cut off need not serve.
+        pair.read_mirror(pair.writer.records)?.is_err()
+    } else {
+        pair.mirror_lacks(pair.writer.records)?
+    };
+    ensure!(lacks, "records arrive without a grant");
     pair.writer.wait_end_ready().context("without a grant")?;
     pair.writer.grant(true, &[])?;
     pair.wait_replicating()?;
