@@ -53,6 +53,7 @@ pub(super) fn engine(
     })
 }
 
+const FENCED: &str = "Fenced";
 const MIRROR: &str = "Mirror";
 const NOBODY: &str = "no member reports that it takes writes";
 
@@ -185,7 +186,9 @@ impl Course<'_> {
         let told = |activity: &'a Activity| (activity.reason, activity.message.as_str());
         let unhealthy = || Some(("MembersNotReady", unhealthy.first()?.as_str()));
         let outage = (!available.is_true).then_some((&*available.reason, &*available.message));
-        let stands = self.obstacle.map(told).or_else(unhealthy);
+        // Behind a link's fence some engines serve nobody, and look ill.
+        let fence = outage.filter(|(reason, _)| *reason == FENCED);
+        let stands = self.obstacle.map(told).or(fence).or_else(unhealthy);
         stands
             .or(self.work.map(told))
             .or(outage)

@@ -288,3 +288,17 @@ fn of_guests_that_are_all_unready_one_restarts_for_a_setting() {
         );
     }
 }
+
+#[test]
+fn a_fence_is_named_before_the_members_that_it_keeps_from_serving() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    go_through(&mut world, 1..=6);
+    world.engine.members.clear();
+    (0..3).for_each(|_| drop(world.step()));
+    assert!(world.condition("Degraded").starts_with("True"));
+    let summary = json!(world.database.status)["summary"].take();
+    assert!(
+        summary.as_str().unwrap().starts_with("Fenced: "),
+        "{summary}"
+    );
+}

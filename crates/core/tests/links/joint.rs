@@ -1,6 +1,9 @@
 //! Links whose ends both take writes.
 
 use backlot_api::link::{Family, Flow, LinkRole, Phase, Side};
+use backlot_core::link::hub::step;
+use backlot_core::snapshot::Observed;
+use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::world::{World, grant};
@@ -191,4 +194,29 @@ fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
             "{summary}"
         );
     }
+}
+
+#[test]
+fn a_hub_takes_up_a_forgotten_join_only_with_its_own_source() {
+    for (writer, expected) in [
+        (Side::Source, Phase::Joined),
+        (Side::Target, Phase::Proposed),
+    ] {
+        let mut world = joined(Family::Stretch);
+        world.link.status = None;
+        world.sites[0].is_away = true;
+        world.sites[1].half.as_mut().unwrap().spec.decision.writer = writer;
+        world.round();
+        assert_eq!(world.phase(), Some(expected));
+    }
+}
+
+#[test]
+fn a_decision_that_is_dated_ahead_does_not_keep_the_hub_busy() {
+    let mut world = joined(Family::Peer);
+    let decision = &mut world.link.status.as_mut().unwrap().decision;
+    decision.as_mut().unwrap().since = Time(world.now);
+    let pause = |now| step(&world.link, &[Observed::Absent, Observed::Absent], now).pause;
+    assert!(pause(world.now).as_millis() < 100);
+    assert!(pause(world.now - SignedDuration::from_hours(1)).as_secs() >= 1);
 }

@@ -71,7 +71,8 @@ pub fn step(link: &DatabaseLink, halves: &[Observed<LinkHalf>; 2], now: Timestam
     let is_urgent = phase == Phase::Switching || !is_told(scene.decision.writer);
     let milliseconds = match age {
         0..10 if is_urgent && are_heard => 25,
-        ..60 if is_urgent && are_heard => 100,
+        // Another replica's clock may be a little ahead; a site may say any date.
+        -10..60 if is_urgent && are_heard => 100,
         ..60 => 1000,
         _ if phase == Phase::Switching => 1000,
         _ => 10_000,
