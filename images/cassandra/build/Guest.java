@@ -19,7 +19,7 @@ class Guest {
       + " records back: delete the link, and make one to an empty Database";
   static final String PARTING = "A former guest changes no schema until all its members have heard"
       + " of the link's end: bring back those that are away, or have them replaced; if that is"
-      + " refused and they are gone for good, use nodetool removenode";
+      + " refused and they are gone for good, nodetool removenode gives up their data";
   /** In gossip, the note `met`: the hour in which the member last had all of the source's data. */
   static final ApplicationState MET = ApplicationState.X9;
   static volatile Set<String> compared = Set.of();
