@@ -36,6 +36,8 @@ pub enum Command {
     /// What every provider does in its own way, or refuses.
     #[command(flatten)]
     Cluster(ClusterCommand),
+    /// Install and build the programs of the local cluster without starting it.
+    Prepare(Options),
     /// Print the shell commands that set KUBECONFIG and PATH for the cluster.
     Env,
     /// Run kubectl on the cluster.

@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::arguments::ClusterCommand;
 use crate::kubectl::Kubectl;
-use crate::programs::build;
+use crate::programs::sources;
 
 /// Runs a command.
 pub fn run(command: ClusterCommand) -> Result<()> {
@@ -37,7 +37,7 @@ pub fn run(command: ClusterCommand) -> Result<()> {
 /// kubectl on the cluster.
 pub fn kubectl() -> Result<Kubectl> {
     Ok(Kubectl {
-        programs: build::client_programs()?,
+        programs: sources::client_programs()?,
         kubeconfig: None,
     })
 }

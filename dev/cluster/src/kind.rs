@@ -9,7 +9,7 @@ use crate::files::write;
 use crate::kubectl::Kubectl;
 use crate::layout::{Layout, NODES, cache};
 use crate::process::{exists, run as execute};
-use crate::programs::build;
+use crate::programs::sources;
 use crate::progress::step;
 
 /// Runs a command.
@@ -115,7 +115,7 @@ fn container(cluster: &str, node: &str) -> Result<String> {
 /// kubectl on the cluster.
 pub fn kubectl(layout: &Layout) -> Result<Kubectl> {
     Ok(Kubectl {
-        programs: build::client_programs()?,
+        programs: sources::client_programs()?,
         kubeconfig: Some(kubeconfig(layout)?),
     })
 }

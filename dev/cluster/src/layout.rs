@@ -108,6 +108,11 @@ impl Layout {
         self.directory.join("authentication.json")
     }
 
+    /// containerd's registry configuration, read at every pull. Nodes trust `HOST:PORT/ca.crt` in it.
+    pub fn registries(&self) -> PathBuf {
+        self.directory.join("registries")
+    }
+
     /// Output of the programs.
     pub fn logs(&self) -> PathBuf {
         self.directory.join("logs")

@@ -29,9 +29,11 @@ pub use arguments::Arguments;
 pub use layout::{CONTROL_PLANE, Layout, Node, cache, checkout};
 pub use local::peering::{ROUND_TRIP, cut, cut_port, open_node_ports, peer, round_trip};
 pub use local::{down, up};
+pub use machine::requirements::check as check_requirements;
 pub use programs::control_plane::Options;
 pub use programs::images::{ctr, on_every_node};
 pub use programs::parts::ControlPlaneParts;
+pub use programs::sources::{client_programs, prepare_programs};
 
 /// Runs a command on the cluster that `CLUSTER` chooses.
 pub fn run(arguments: Arguments) -> Result<()> {
@@ -50,6 +52,7 @@ pub fn run(arguments: Arguments) -> Result<()> {
         (Command::Cluster(command), Provider::Local) => local::run(&layout, command),
         (Command::Cluster(command), Provider::Current) => current::run(command),
         (Command::Cluster(command), Provider::Kind) => kind::run(&layout, command),
+        (Command::Prepare(options), _) => prepare_programs(options),
         (Command::Env, _) => {
             print!("{}", kubectl()?.exports());
             Ok(())
@@ -77,7 +80,8 @@ pub fn run(arguments: Arguments) -> Result<()> {
 }
 
 fn csi_sanity() -> Result<()> {
-    requirements::ensure()?;
+    requirements::check()?;
+    packages::ensure_for("cluster")?;
     let mut go = std::process::Command::new("go");
     go.current_dir(checkout().join("dev/csi"))
         .args(["test", "-count=1", "-v", "./..."]);

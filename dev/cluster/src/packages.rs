@@ -4,12 +4,17 @@
 //! it.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::process::{capture, exists};
+use crate::files::{exclusive, write};
+use crate::layout::{cache, checkout};
+use crate::machine::requirements::listed;
+use crate::process::{capture, exists, run};
 
 /// A program, and the Debian package that brings it.
 pub type Need = (&'static str, &'static str);
@@ -23,9 +28,10 @@ pub fn ensure(needs: &[Need]) -> Result<()> {
     }
     let packages: Vec<&str> = packages.into_iter().collect();
     let names = packages.join(", ");
-    if !exists("apt-get") {
-        bail!("this machine lacks programs and has no apt-get: install {names}");
+    if !exists("apt-get") || !nix::unistd::geteuid().is_root() {
+        bail!("packages are missing, and installing them needs root and apt-get: install {names}");
     }
+    let _lock = exclusive(Path::new("/run/backlot/packages.lock"))?;
     eprintln!("installing {names}");
     let mut installed = install(&packages);
     // Without package lists, or with lists older than the mirror, the first attempt fails; and
@@ -35,40 +41,95 @@ pub fn ensure(needs: &[Need]) -> Result<()> {
             break;
         }
         std::thread::sleep(Duration::from_secs(pause));
-        installed = capture(apt().arg("update")).and_then(|_| install(&packages));
+        installed = run("apt-get", ["-q", "update"]).and_then(|_| install(&packages));
     }
     installed.with_context(|| format!("cannot install {names}"))
 }
 
-/// A program that Debian lacks, from conda-forge's package of that name; it is kept in the cache.
-pub fn from_conda_forge(name: &str, version: &str) -> Result<std::path::PathBuf> {
-    let folder = crate::layout::cache()?.join(format!("tools/{name}-{version}"));
-    let program = folder.join("bin").join(name);
-    if !program.exists() {
+/// Installs the missing packages that `dev/prerequisites.txt` lists for `cluster` or `images`.
+pub fn ensure_for(purpose: &str) -> Result<()> {
+    ensure(&listed(purpose))
+}
+
+/// The program `name` from conda-forge's package of the same name.
+pub fn from_conda_forge(name: &str, version: &str) -> Result<PathBuf> {
+    Ok(conda_environment(name, version)?.join(name))
+}
+
+/// Installs a conda-forge package into the cache unless it is there, and returns its `bin` folder.
+pub fn conda_environment(package: &str, version: &str) -> Result<PathBuf> {
+    let folder = cache()?.join(format!("tools/{package}-{version}"));
+    install_once(&folder, || {
         let mut micromamba = Command::new("micromamba");
         micromamba.args([
             "create",
             "-qy",
+            "--override-channels",
             "-c",
             "conda-forge",
-            &format!("{name}={version}"),
             "-p",
         ]);
-        capture(micromamba.arg(&folder)).with_context(|| format!("{name} needs micromamba"))?;
+        capture(micromamba.arg(&folder).arg(format!("{package}=={version}"))).map(drop)
+    })
+    .with_context(|| format!("install {package} {version} from conda-forge with micromamba"))?;
+    Ok(folder.join("bin"))
+}
+
+/// Runs `install` unless it has completed for this folder. Conda environments contain their own
+/// path and cannot be renamed into place, so a marker file records completion.
+fn install_once(folder: &Path, install: impl FnOnce() -> Result<()>) -> Result<()> {
+    let marker = folder.join(".installed");
+    if marker.exists() {
+        return Ok(());
     }
-    Ok(program)
+    // One lock for all environments, because they share micromamba's package cache.
+    let _lock = exclusive(&folder.with_file_name("conda.lock"))?;
+    if marker.exists() {
+        return Ok(());
+    }
+    if folder.exists() {
+        fs::remove_dir_all(folder).with_context(|| format!("remove {}", folder.display()))?;
+    }
+    install()?;
+    write(&marker, "")
 }
 
 fn install(packages: &[&str]) -> Result<()> {
-    let mut install = apt();
-    install.args(["install", "--yes", "--no-install-recommends"]);
-    capture(install.args(packages)).map(drop)
+    run(checkout().join("dev/install-packages"), packages).map(drop)
 }
 
-fn apt() -> Command {
-    let mut apt = Command::new("apt-get");
-    // Another installation on the machine holds the lock for a while: wait for it.
-    apt.env("DEBIAN_FRONTEND", "noninteractive")
-        .args(["-o", "DPkg::Lock::Timeout=600", "-q"]);
-    apt
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn an_interrupted_install_is_repeated_once_by_concurrent_callers() {
+        let tools = tempfile::tempdir().unwrap();
+        let folder = tools.path().join("tool-1.0");
+        let program = folder.join("bin/tool");
+        let interrupted = || {
+            write(&program, "truncated")?;
+            bail!("interrupted")
+        };
+        install_once(&folder, interrupted).unwrap_err();
+
+        let installs = AtomicU32::new(0);
+        let install = || {
+            assert!(!program.exists());
+            installs.fetch_add(1, Ordering::Relaxed);
+            std::thread::sleep(Duration::from_millis(50));
+            write(&program, "complete")
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    install_once(&folder, install).unwrap();
+                    assert_eq!(fs::read_to_string(&program).unwrap(), "complete");
+                });
+            }
+        });
+        assert_eq!(installs.into_inner(), 1);
+    }
 }

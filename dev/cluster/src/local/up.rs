@@ -13,12 +13,13 @@ use crate::local::readiness::{Leases, nodes_ready, wait_for};
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::slots::Slot;
 use crate::machine::{network, requirements, shared};
-use crate::programs::build;
 use crate::programs::certificates::{ADMINISTRATORS, Authority};
 use crate::programs::control_plane::{ControlPlane, OWNER, Options};
 use crate::programs::daemon::Started;
 use crate::programs::images::PodImage;
 use crate::programs::node::NodePrograms;
+use crate::programs::version::Version;
+use crate::programs::{build, sources};
 use crate::progress::{note, seconds, step};
 
 /// A cluster whose configuration is written: what can be started and asked for its state.
@@ -38,11 +39,16 @@ pub struct Configured {
 pub fn up(layout: &Layout, options: Options) -> Result<()> {
     let started = Instant::now();
     println!("Cluster {} in {}", layout.name, layout.directory.display());
-    shared::check()?;
-    requirements::ensure()?;
+    let changes = requirements::check()?;
+    if !layout.directory.exists() {
+        print!("{changes}");
+    }
     let _lock = hold(layout)?;
+    let version = Version::of(layout)?;
+    let programs = sources::cluster_programs(version, options)?;
     let slot = Slot::take(layout)?;
-    build::ensure(layout)?;
+    sources::link_all(&programs, &layout.programs())?;
+    version.record(layout)?;
     shared::remember()?;
     let cluster = configure(layout, slot, options)?;
     step("network namespaces", || {
@@ -117,7 +123,15 @@ pub fn configure(layout: &Layout, slot: Slot, options: Options) -> Result<Config
 }
 
 fn apply_manifests(layout: &Layout, kubectl: &Kubectl) -> Result<()> {
-    kubectl.apply(&layout.programs().join(build::SNAPSHOT_DEFINITIONS))?;
+    let folder = checkout().join("dev/manifests");
+    kubectl.apply(&folder.join("dns.yaml"))?;
+    kubectl.apply(&folder.join("storage.yaml"))?;
+    let definitions = layout.program(build::SNAPSHOT_DEFINITIONS);
+    if !definitions.exists() {
+        // The cluster has basic storage only.
+        return Ok(());
+    }
+    kubectl.apply(&definitions)?;
     let classes = "crd/volumesnapshotclasses.snapshot.storage.k8s.io";
     wait_for(
         "the definitions of snapshots",
@@ -128,8 +142,5 @@ fn apply_manifests(layout: &Layout, kubectl: &Kubectl) -> Result<()> {
                 .is_ok())
         },
     )?;
-    let folder = checkout().join("dev/manifests");
-    ["dns.yaml", "storage.yaml"]
-        .iter()
-        .try_for_each(|file| kubectl.apply(&folder.join(file)))
+    kubectl.apply(&folder.join("snapshots.yaml"))
 }

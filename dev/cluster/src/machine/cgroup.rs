@@ -65,10 +65,15 @@ impl Hierarchies {
     /// Makes a group in every hierarchy, ready to take processes or groups below it.
     pub fn create(&self, group: &Path) -> Result<()> {
         let _lock = lock()?;
+        self.create_folders(group)
+    }
+
+    fn create_folders(&self, group: &Path) -> Result<()> {
         for root in self.roots() {
+            let is_unified = self.unified.iter().any(|unified| unified == root);
             let mut folder = root.to_owned();
             for part in group {
-                if self.unified.iter().any(|unified| unified == root) {
+                if is_unified {
                     enable_controllers(&folder)?;
                 }
                 let above = folder.clone();
@@ -77,8 +82,11 @@ impl Hierarchies {
                     fs::create_dir(&folder)
                         .with_context(|| format!("create {}", folder.display()))?;
                 }
-                for setting in ["cpuset.cpus", "cpuset.mems"] {
-                    inherit(&above.join(setting), &folder.join(setting))?;
+                // cgroup v2 inherits these settings, and its root does not have the files.
+                if !is_unified {
+                    for setting in ["cpuset.cpus", "cpuset.mems"] {
+                        inherit(&above.join(setting), &folder.join(setting))?;
+                    }
                 }
             }
             if let Some(all) = group.iter().next() {
@@ -175,7 +183,6 @@ impl Hierarchies {
     }
 }
 
-/// Groups that several clusters share are made and removed by one run at a time.
 /// Sets the group's weight where its hierarchy has one.
 fn weigh(folder: &Path) -> Result<()> {
     let files = WEIGHTS.map(|(file, weight)| (folder.join(file), weight));
@@ -185,6 +192,7 @@ fn weigh(folder: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Groups that several clusters share are made and removed by one run at a time.
 fn lock() -> Result<fs::File> {
     exclusive(Path::new("/run/backlot/cgroups.lock"))
 }
@@ -248,6 +256,21 @@ mod tests {
                 Path::new("/sys/fs/cgroup/unified")
             ]
         );
+    }
+
+    #[test]
+    fn cgroup_v2_delegates_controllers_and_needs_no_cpuset_in_its_root() {
+        let mount = tempfile::tempdir().unwrap();
+        let root = mount.path();
+        fs::write(root.join("cgroup.controllers"), "cpuset memory").unwrap();
+        crate::files::write(&root.join("backlot/cpuset.cpus"), "").unwrap();
+        let table = format!("cgroup2 {} cgroup2 rw 0 0", root.display());
+        let hierarchies = Hierarchies::from_mounts(&table).unwrap();
+        hierarchies
+            .create_folders(Path::new("backlot/dev"))
+            .unwrap();
+        let delegated = fs::read_to_string(root.join("cgroup.subtree_control")).unwrap();
+        assert_eq!(delegated, "+cpuset +memory");
     }
 
     #[test]

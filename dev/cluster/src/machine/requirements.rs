@@ -2,37 +2,27 @@
 //! networks and file systems.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
-use nix::unistd::geteuid;
+use anyhow::{Context as _, Result};
 
-use crate::packages::{self, Need};
-use crate::process::find;
+use crate::layout::checkout;
+use crate::process::{capture, find};
 
-const PROGRAMS: [Need; 12] = [
-    ("containerd", "containerd"),
-    ("runc", "runc"),
-    ("nft", "nftables"),
-    ("mkfs.xfs", "xfsprogs"),
-    ("ip", "iproute2"),
-    ("sysctl", "procps"),
-    ("nsenter", "util-linux"),
-    ("losetup", "mount"),
-    ("fsfreeze", "util-linux"),
-    ("ptp", "containernetworking-plugins"),
-    ("host-local", "containernetworking-plugins"),
-    ("loopback", "containernetworking-plugins"),
-];
+/// Runs `dev/preflight` for the local cluster, and returns its list of changes to the host.
+pub fn check() -> Result<String> {
+    let mut preflight = Command::new(checkout().join("dev/preflight"));
+    capture(preflight.arg("cluster").env("CLUSTER", "local"))
+}
 
-/// Installs what is absent.
-pub fn ensure() -> Result<()> {
-    if !geteuid().is_root() {
-        bail!(
-            "the local cluster needs root for namespaces, mounts and control groups: run this as \
-             root, or use CLUSTER=current or CLUSTER=kind"
-        );
-    }
-    packages::ensure(&PROGRAMS)
+/// The second and third columns of the rows of `dev/prerequisites.txt` that have this purpose.
+pub fn listed(purpose: &str) -> Vec<(&'static str, &'static str)> {
+    let rows = include_str!("../../../prerequisites.txt").lines();
+    rows.filter_map(|row| match row.split_whitespace().collect::<Vec<_>>()[..] {
+        [first, second, third] if first == purpose => Some((second, third)),
+        _ => None,
+    })
+    .collect()
 }
 
 /// The folder of the network plug-ins, which differs between distributions.

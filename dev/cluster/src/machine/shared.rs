@@ -8,21 +8,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
 use crate::files::write;
 use crate::layout::Node;
+use crate::machine::requirements::listed;
 
 const REMEMBERED: &str = "/run/backlot/kernel.json";
-/// What the kubelet writes when it starts.
-const SETTINGS: [&str; 6] = [
-    "vm/overcommit_memory",
-    "vm/panic_on_oom",
-    "kernel/panic",
-    "kernel/panic_on_oops",
-    "kernel/keys/root_maxkeys",
-    "kernel/keys/root_maxbytes",
-];
 /// The sockets of containers' shims.
 const SHIMS: &str = "/run/containerd/s";
 /// What network plug-ins remember of every pod.
@@ -31,19 +23,6 @@ const NETWORK_RESULTS: &str = "/var/lib/cni/results";
 const LOG_LINKS: &str = "/var/log/containers";
 const DEVICE_PLUGINS: &str = "/var/lib/kubelet/device-plugins";
 
-/// Refuses a machine whose own kubelet would be disturbed.
-pub fn check() -> Result<()> {
-    let own = Path::new("/var/lib/kubelet/config.yaml");
-    if own.exists() {
-        bail!(
-            "{} exists: this machine is a Kubernetes node itself, where the local cluster would \
-             disturb it: use CLUSTER=current",
-            own.display()
-        );
-    }
-    Ok(())
-}
-
 /// Remembers the kernel's settings before the first cluster changes them.
 pub fn remember() -> Result<()> {
     let file = Path::new(REMEMBERED);
@@ -51,8 +30,10 @@ pub fn remember() -> Result<()> {
         return Ok(());
     }
     let read = |name: &str| Some((name.to_owned(), fs::read_to_string(setting(name)).ok()?));
-    let settings: BTreeMap<String, String> =
-        SETTINGS.iter().filter_map(|name| read(name)).collect();
+    let settings: BTreeMap<String, String> = listed("sysctl")
+        .iter()
+        .filter_map(|(name, _)| read(name))
+        .collect();
     write(file, serde_json::to_string_pretty(&settings)?)
 }
 
@@ -130,5 +111,5 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn setting(name: &str) -> PathBuf {
-    Path::new("/proc/sys").join(name)
+    Path::new("/proc/sys").join(name.replace('.', "/"))
 }

@@ -11,120 +11,151 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::files::{digest, exclusive_for_long};
-use crate::layout::{Layout, cache, checkout};
-use crate::process::{capture, exists, run};
+use crate::files::{digest, exclusive};
+use crate::layout::{cache, checkout};
+use crate::process::{capture, run};
 use crate::progress::{note, seconds};
 
 /// The version that the Kubernetes programs report; `dev/kubernetes/go.mod` requires the same.
-const KUBERNETES: &str = "v1.34.4";
+const SOURCE_VERSION: &str = "v1.34.4";
 
 /// File among the programs with the definitions of volume snapshots.
 pub const SNAPSHOT_DEFINITIONS: &str = "volume-snapshots.yaml";
 
-/// A Go module in `dev/`, the packages of it that are built, and the names under which the first is
-/// called.
-struct Module {
+/// Packages of a Go module in `dev/` that are built together.
+#[derive(Debug)]
+pub struct Build {
     name: &'static str,
+    module: &'static str,
     packages: &'static [&'static str],
+    /// Other names of the program that is named after the module.
     links: &'static [&'static str],
+    compiler_flags: &'static str,
 }
 
-const MODULES: [Module; 4] = [
-    Module {
-        name: "pod",
-        packages: &["."],
-        links: &[],
-    },
-    Module {
-        name: "csi",
-        packages: &["."],
-        links: &[],
-    },
-    Module {
-        name: "addons",
-        packages: &[
-            "./coredns",
-            "github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner",
-            "github.com/kubernetes-csi/external-resizer/v2/cmd/csi-resizer",
-            "github.com/kubernetes-csi/external-snapshotter/v8/cmd/csi-snapshotter",
-            "github.com/kubernetes-csi/external-snapshotter/v8/cmd/snapshot-controller",
-        ],
-        links: &[],
-    },
-    Module {
-        name: "kubernetes",
-        packages: &[".", "helm.sh/helm/v3/cmd/helm"],
-        links: &[
-            "etcd",
-            "kube-apiserver",
-            "kube-controller-manager",
-            "kube-scheduler",
-            "kube-proxy",
-            "kubelet",
-            "kubectl",
-        ],
-    },
-];
+/// For programs that are mostly idle. Builds with the same flags share compiled dependencies.
+const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
+const OPTIMIZED: &str = "-gcflags=all=-dwarf=false";
 
-/// Builds what is not in the cache, and links every program into the cluster's folder.
-pub fn ensure(layout: &Layout) -> Result<()> {
-    for folder in build_all()? {
-        link_all(&folder, &layout.programs())?;
-    }
-    Ok(())
-}
+/// The sandbox program of every pod.
+pub const POD: Build = Build::unoptimized("pod", "pod", &["."]);
+/// The storage driver.
+pub const CSI: Build = Build::unoptimized("csi", "csi", &["."]);
+/// DNS and volume provisioning.
+pub const ADDONS: Build = Build::unoptimized(
+    "addons",
+    "addons",
+    &[
+        "./coredns",
+        "github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner",
+    ],
+);
+/// Volume expansion and snapshots.
+pub const STORAGE_EXTRAS: Build = Build::unoptimized(
+    "storage-extras",
+    "addons",
+    &[
+        "github.com/kubernetes-csi/external-resizer/v2/cmd/csi-resizer",
+        "github.com/kubernetes-csi/external-snapshotter/v8/cmd/csi-snapshotter",
+        "github.com/kubernetes-csi/external-snapshotter/v8/cmd/snapshot-controller",
+    ],
+);
+/// etcd for a packaged Kubernetes.
+pub const ETCD: Build = Build::unoptimized("etcd", "addons", &["./etcd"]);
+/// etcd for benchmarks.
+pub const OPTIMIZED_ETCD: Build = Build {
+    compiler_flags: OPTIMIZED,
+    ..ETCD
+};
+/// Kubernetes, etcd and Helm, for hosts that cannot use conda-forge's packages.
+pub const KUBERNETES: Build = Build {
+    name: "kubernetes",
+    module: "kubernetes",
+    packages: &[".", "helm.sh/helm/v3/cmd/helm"],
+    links: &[
+        "etcd",
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+        "kube-proxy",
+        "kubelet",
+        "kubectl",
+    ],
+    compiler_flags: OPTIMIZED,
+};
 
-/// Builds what is not in the cache; returns the folders of the programs.
-pub fn build_all() -> Result<Vec<PathBuf>> {
-    if !exists("go") {
-        bail!(
-            "go is absent: install Go 1.26 or newer, which builds the programs of the local cluster"
-        );
+impl Build {
+    const fn unoptimized(
+        name: &'static str,
+        module: &'static str,
+        packages: &'static [&'static str],
+    ) -> Self {
+        Self {
+            name,
+            module,
+            packages,
+            links: &[],
+            compiler_flags: UNOPTIMIZED,
+        }
     }
-    let cache = cache()?;
-    let go = run("go", ["version"])?;
-    let _lock = exclusive_for_long(&cache.join("build.lock"))?;
-    MODULES
-        .iter()
-        .map(|module| ensure_module(module, &cache, &go))
-        .collect()
-}
 
-/// The folder of the kubectl and helm that this checkout brings, built if need be.
-pub fn client_programs() -> Result<PathBuf> {
-    let folders = build_all()?;
-    folders
-        .into_iter()
-        .next_back()
-        .context("no module is built")
-}
+    /// Builds the programs unless they are cached, and returns their files.
+    pub fn ensure(&self) -> Result<Vec<PathBuf>> {
+        let target = self.target()?;
+        if !target.is_dir() {
+            // One build at a time: concurrent builds would each compile the shared dependencies.
+            let _lock = exclusive(&cache()?.join("build.lock"))?;
+            if !target.is_dir() {
+                self.build_into(&target)?;
+            }
+        }
+        fs::read_dir(&target)
+            .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
+            .with_context(|| format!("read {}", target.display()))
+    }
 
-fn ensure_module(module: &Module, cache: &Path, go: &str) -> Result<PathBuf> {
-    let source = checkout().join("dev").join(module.name);
-    let target =
-        cache
-            .join("programs")
-            .join(format!("{}-{}", module.name, hash(module, &source, go)?));
-    if target.is_dir() {
-        return Ok(target);
+    /// Downloads the module's dependencies unless the programs are cached.
+    pub fn download(&self) -> Result<()> {
+        if !self.target()?.is_dir() {
+            // Go limits parallel downloads to GOMAXPROCS.
+            capture(
+                go(&self.source(), "mod")
+                    .arg("download")
+                    .env("GOMAXPROCS", "8"),
+            )?;
+        }
+        Ok(())
     }
-    let unfinished = target.with_extension("unfinished");
-    if unfinished.exists() {
-        fs::remove_dir_all(&unfinished)
-            .with_context(|| format!("remove {}", unfinished.display()))?;
+
+    fn source(&self) -> PathBuf {
+        checkout().join("dev").join(self.module)
     }
-    fs::create_dir_all(&unfinished).with_context(|| format!("create {}", unfinished.display()))?;
-    compile(module, &source, &unfinished)?;
-    if module.name == "addons" {
-        copy_definitions(&source, &unfinished)?;
+
+    fn target(&self) -> Result<PathBuf> {
+        let go =
+            run("go", ["version"]).context("the local cluster needs Go: run `make preflight`")?;
+        let hash = hash(self, &self.source(), &go)?;
+        Ok(cache()?.join(format!("programs/{}-{hash}", self.name)))
     }
-    for link in module.links {
-        std::os::unix::fs::symlink(module.name, unfinished.join(link))
-            .with_context(|| format!("link {link}"))?;
+
+    fn build_into(&self, target: &Path) -> Result<()> {
+        let unfinished = target.with_extension("unfinished");
+        if unfinished.exists() {
+            fs::remove_dir_all(&unfinished)
+                .with_context(|| format!("remove {}", unfinished.display()))?;
+        }
+        fs::create_dir_all(&unfinished)
+            .with_context(|| format!("create {}", unfinished.display()))?;
+        compile(self, &self.source(), &unfinished)?;
+        if self.name == STORAGE_EXTRAS.name {
+            copy_definitions(&self.source(), &unfinished)?;
+        }
+        for link in self.links {
+            std::os::unix::fs::symlink(self.module, unfinished.join(link))
+                .with_context(|| format!("link {link}"))?;
+        }
+        fs::rename(&unfinished, target).with_context(|| format!("move to {}", target.display()))
     }
-    fs::rename(&unfinished, &target).with_context(|| format!("move to {}", target.display()))?;
-    Ok(target)
 }
 
 /// The definitions of volume snapshots are those of the module from which their controller is built.
@@ -160,26 +191,25 @@ fn go(source: &Path, command: &str) -> Command {
 }
 
 /// Runs the compiler, which names every package that it works on, and shows how far it is.
-fn compile(module: &Module, source: &Path, target: &Path) -> Result<()> {
+fn compile(build: &Build, source: &Path, target: &Path) -> Result<()> {
     const EVERY: Duration = Duration::from_secs(10);
     let started = Instant::now();
-    note(&format!(
-        "build {} from source (all four: about ten minutes on two cores from nothing, later from \
-         Go's cache)",
-        module.name
-    ));
-    let packages = capture(go(source, "list").arg("-deps").args(module.packages))?
+    note(&format!("building {} from source", build.name));
+    let packages = capture(go(source, "list").arg("-deps").args(build.packages))?
         .lines()
         .count();
     let version = "k8s.io/component-base/version";
     let flags = format!(
-        "-s -w -X {version}.gitVersion={KUBERNETES} -X {version}.gitMajor=1 -X \
+        "-s -w -X {version}.gitVersion={SOURCE_VERSION} -X {version}.gitMajor=1 -X \
          {version}.gitMinor=34"
     );
     let mut child = go(source, "build")
-        .args(["-v", "-ldflags", &flags, "-o"])
+        // Garbage collection is a large part of the compiler's time; collect only near this limit.
+        .env("GOGC", "off")
+        .env("GOMEMLIMIT", "1GiB")
+        .args(["-v", build.compiler_flags, "-ldflags", &flags, "-o"])
         .arg(target)
-        .args(module.packages)
+        .args(build.packages)
         .stdin(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
@@ -202,37 +232,29 @@ fn compile(module: &Module, source: &Path, target: &Path) -> Result<()> {
             let time = seconds(started.elapsed());
             note(&format!(
                 "  {}: {compiled} of at most {packages} packages compiled, {time} ({line})",
-                module.name
+                build.name
             ));
             shown = Instant::now();
         }
     }
     let status = child.wait().context("wait for go")?;
     if !status.success() {
-        bail!(
-            "building dev/{} failed:\n{}",
-            module.name,
-            messages.join("\n")
-        );
+        bail!("building {} failed:\n{}", build.name, messages.join("\n"));
     }
     note(&format!(
         "built {}: {compiled} of {packages} packages compiled, {}",
-        module.name,
+        build.name,
         seconds(started.elapsed())
     ));
     Ok(())
 }
 
 /// Identifies all that goes into the programs: sources, locked versions, compiler, its arguments.
-fn hash(module: &Module, source: &Path, go: &str) -> Result<String> {
+fn hash(build: &Build, source: &Path, go: &str) -> Result<String> {
     let mut files = Vec::new();
     collect(source, &mut files)?;
     files.sort();
-    let mut all = format!(
-        "{go} {KUBERNETES} {:?} {:?}\n",
-        module.packages, module.links
-    )
-    .into_bytes();
+    let mut all = format!("{go} {SOURCE_VERSION} {build:?}\n").into_bytes();
     for file in files {
         let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
         all.extend(
@@ -267,26 +289,6 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         {
             files.push(path);
         }
-    }
-    Ok(())
-}
-
-/// Links are replaced by rename: a program may be started by its link at any time.
-fn link_all(programs: &Path, links: &Path) -> Result<()> {
-    fs::create_dir_all(links).with_context(|| format!("create {}", links.display()))?;
-    for entry in fs::read_dir(programs).with_context(|| format!("read {}", programs.display()))? {
-        let program = entry
-            .with_context(|| format!("read {}", programs.display()))?
-            .path();
-        let Some(name) = program.file_name() else {
-            continue;
-        };
-        let fresh = links.join(".new");
-        let _ = fs::remove_file(&fresh);
-        std::os::unix::fs::symlink(&program, &fresh)
-            .with_context(|| format!("link {}", program.display()))?;
-        fs::rename(&fresh, links.join(name))
-            .with_context(|| format!("link {}", program.display()))?;
     }
     Ok(())
 }

@@ -28,6 +28,9 @@ pub struct Options {
     /// Let etcd wait for the disk on every write: slower, and survives a power cut.
     #[arg(long)]
     pub fsync: bool,
+    /// Do not build or start volume expansion and snapshots. A later `up` without this adds them.
+    #[arg(long)]
+    pub basic_storage: bool,
 }
 
 /// What the control plane is made of.
@@ -38,7 +41,7 @@ pub struct ControlPlane {
     pub api_server: Daemon,
     controllers: [Daemon; 2],
     dns: Daemon,
-    storage: [Daemon; 5],
+    storage: Vec<Daemon>,
 }
 
 impl ControlPlane {
@@ -178,7 +181,7 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
     let proxy = front_proxy.client("client", "front-proxy", "front-proxy")?;
     write(
         &layout.authentication(),
-        r#"{"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration"}"#,
+        r#"{"apiVersion": "apiserver.config.k8s.io/v1beta1", "kind": "AuthenticationConfiguration"}"#,
     )?;
     let policy = layout.logs().with_file_name("audit-policy.yaml");
     std::fs::write(
@@ -320,7 +323,7 @@ fn dns(layout: &Layout, authority: &Authority) -> Result<Daemon> {
     })
 }
 
-fn storage(layout: &Layout, authority: &Authority) -> Result<[Daemon; 5]> {
+fn storage(layout: &Layout, authority: &Authority) -> Result<Vec<Daemon>> {
     let socket = layout.directory.join("csi/controller.sock");
     let kubeconfig =
         authority.kubeconfig("backlot:storage", ADMINISTRATORS, CONTROL_PLANE.into())?;
@@ -340,7 +343,7 @@ fn storage(layout: &Layout, authority: &Authority) -> Result<[Daemon; 5]> {
         arguments.extend(more.iter().map(ToString::to_string));
         arguments
     };
-    Ok([
+    let mut daemons = vec![
         daemon(layout, "csi-controller", "csi", driver),
         daemon(
             layout,
@@ -348,6 +351,12 @@ fn storage(layout: &Layout, authority: &Authority) -> Result<[Daemon; 5]> {
             "csi-provisioner",
             sidecar(&["--strict-topology=true", "--extra-create-metadata=true"]),
         ),
+    ];
+    if !layout.program("csi-resizer").exists() {
+        // The cluster has basic storage only.
+        return Ok(daemons);
+    }
+    daemons.extend([
         daemon(layout, "csi-resizer", "csi-resizer", sidecar(&[])),
         daemon(layout, "csi-snapshotter", "csi-snapshotter", sidecar(&[])),
         // It talks to no driver.
@@ -357,7 +366,8 @@ fn storage(layout: &Layout, authority: &Authority) -> Result<[Daemon; 5]> {
             "snapshot-controller",
             sidecar(&[]).split_off(1),
         ),
-    ])
+    ]);
+    Ok(daemons)
 }
 
 /// The folder of all volumes.

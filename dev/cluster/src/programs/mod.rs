@@ -7,3 +7,5 @@ pub mod daemon;
 pub mod images;
 pub mod node;
 pub mod parts;
+pub mod sources;
+pub mod version;

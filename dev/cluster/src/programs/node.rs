@@ -16,6 +16,7 @@ use crate::programs::certificates::Authority;
 use crate::programs::control_plane::{answers, volumes};
 use crate::programs::daemon::{Daemon, Started};
 use crate::programs::images::{PodImage, ctr};
+use crate::programs::version::Version;
 
 /// The programs of one node.
 #[derive(Debug)]
@@ -166,12 +167,15 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "{plugins}"
     conf_dir = "{network}"
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "{registries}"
 "#,
         root = directory.join("containerd").display(),
         state = directory.join("containerd-state").display(),
         runc = directory.join("runc").display(),
         socket = node.containerd_socket().display(),
         image = image.reference,
+        registries = node.layout.registries().display(),
         plugins = network_plugins()?.display(),
         network = directory.join("network").display(),
     );
@@ -263,7 +267,7 @@ fn proxy(node: &Node, authority: &Authority) -> Result<Daemon> {
         "system:node-proxier",
         CONTROL_PLANE.into(),
     )?;
-    let config = json!({
+    let mut config = json!({
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
         "kind": "KubeProxyConfiguration",
         "mode": "nftables",
@@ -274,6 +278,9 @@ fn proxy(node: &Node, authority: &Authority) -> Result<Daemon> {
         // The limits are of the machine and not for us to change.
         "conntrack": {"maxPerCore": 0, "min": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
     });
+    if Version::of(&node.layout)?.minor < 31 {
+        config["featureGates"] = json!({"NFTablesProxyMode": true});
+    }
     let path = node.directory().join("kube-proxy.yaml");
     let config = serde_json::to_string_pretty(&config)?;
     write(&path, &config)?;

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result};
 
 use crate::files::exclusive_for_long;
 use crate::layout::{Layout, cache};
-use crate::programs::build;
 use crate::programs::certificates::{ADMINISTRATORS, Authority};
+use crate::programs::sources;
 
 /// What there is to start. Nobody else has the folder while this lives.
 pub struct ControlPlaneParts {
@@ -24,7 +24,7 @@ impl ControlPlaneParts {
     /// Builds what is not built, and makes the cache's folder `name` anew. Every user is an
     /// administrator.
     pub fn prepare(name: &str, users: &[&str]) -> Result<Self> {
-        let programs = build::client_programs()?;
+        let programs = sources::benchmark_programs()?;
         let folder = cache()?.join(name);
         let lock = exclusive_for_long(&folder.with_extension("lock"))?;
         if folder.exists() {
