@@ -41,6 +41,16 @@ impl Kubectl {
         command
     }
 
+    /// A Helm command for the same cluster and namespace.
+    pub fn helm(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("helm");
+        command.envs(self.environment.iter().cloned());
+        command
+            .args(["--namespace", &self.namespace])
+            .args(arguments);
+        command
+    }
+
     /// Runs kubectl with `input` on its standard input; answers its standard output.
     ///
     /// # Errors

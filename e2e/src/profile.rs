@@ -9,7 +9,7 @@ use backlot_standard::binding::Told;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::link::Links;
-use backlot_standard::manifest::Manifest;
+use backlot_standard::manifest::{Leadership, Manifest};
 use backlot_standard::metrics::Panel;
 use serde::Deserialize;
 
@@ -86,6 +86,8 @@ pub struct Profile {
 pub struct Offers {
     /// The engine's version.
     pub version: String,
+    /// Whether one member is the leader.
+    pub has_leader: bool,
     /// From where it is upgraded.
     pub upgrade: Upgrade,
     /// What it takes more of while it runs.
@@ -146,8 +148,11 @@ pub enum DemoStep {
 }
 
 /// Root of the checkout.
+///
+/// `BACKLOT_CHECKOUT` selects another one than this program was compiled in.
 pub fn checkout() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    let compiled_in = || Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    std::env::var_os("BACKLOT_CHECKOUT").map_or_else(compiled_in, PathBuf::from)
 }
 
 impl Profile {
@@ -168,12 +173,14 @@ impl Profile {
             manifest.example(Apply::Live),
             manifest.example(Apply::Restart),
         );
+        let has_leader = (manifest.components.iter()).any(|it| it.leader != Leadership::None);
         Ok(Self {
             class: class.to_owned(),
             live,
             restart,
             backup: manifest.backup,
             offers: Offers {
+                has_leader,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
                 version: manifest.version,
                 upgrade: manifest.upgrade,
@@ -201,6 +208,11 @@ impl Profile {
     /// The family of its link, if it has one.
     pub fn family(&self) -> Option<backlot_standard::link::Family> {
         Some(self.offers.links.offered().next()?.0)
+    }
+
+    /// Whether clients outside the Kubernetes cluster can use it.
+    pub fn can_be_exposed(&self) -> bool {
+        self.offers.discovery != Some(Told::Name)
     }
 
     /// Whether it can be mirrored.

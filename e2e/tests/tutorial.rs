@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::markdown::blocks;
 use backlot_e2e::profile::checkout;
 
 #[test]
@@ -63,12 +64,6 @@ fn follow(text: &str, folder: &Path, scene: &Scene) -> Result<()> {
     }
     ensure!(typed > 5, "only {typed} blocks of commands were found");
     Ok(())
-}
-
-/// Blocks of code, each with its language.
-fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let fenced = text.split("\n```").skip(1).step_by(2);
-    fenced.filter_map(|block| block.split_once('\n'))
 }
 
 /// Types commands into a shell; answers what they print.

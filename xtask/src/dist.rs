@@ -1,5 +1,5 @@
-//! `cargo xtask dist`: `backlot` as people get it, one static binary with the agent inside, with checksums and a list of
-//! what it is made of.
+//! `make dist`: the `backlot` CLI as one static binary that embeds the agent, SBOMs of the CLI and the
+//! operator image, and checksums.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,29 +10,52 @@ use backlot_dev_cluster::process::capture;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::image::{Store, build_binaries};
+use crate::image::{Store, build_binaries, find_source};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Published binaries are optimized, unless `BACKLOT_PROFILE` selects a profile explicitly.
+pub fn default_to_release_profile() {
+    if std::env::var_os("BACKLOT_PROFILE").is_none() {
+        crate::image::use_release_profile();
+    }
+}
+
 /// Writes `target/dist`.
 pub fn run() -> Result<()> {
+    default_to_release_profile();
     let store = Store::open()?;
-    let agent = build_binaries(&store, &["backlot-agent".to_owned()], |_| ())?;
-    let program = build_binaries(&store, &["backlot".to_owned()], |cargo| {
+    let agent = build_binaries(&["backlot-agent".to_owned()], |_| ())?;
+    let program = build_binaries(&["backlot".to_owned()], |cargo| {
         // See crates/cli/src/agent.rs.
         cargo.args(["--features", "backlot-cli/agent-inside"]);
         cargo.env("BACKLOT_AGENT_FILE", &agent[0]);
     })?;
     let folder = store.checkout().join("target/dist");
+    // Files and signatures of an earlier build must not be released with this one.
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
     fs::create_dir_all(&folder)?;
     let name = format!("backlot-{VERSION}-linux-{}", std::env::consts::ARCH);
     let parts = format!("{name}.cdx.json");
     fs::copy(&program[0], folder.join(&name))?;
-    fs::write(
-        folder.join(&parts),
-        serde_json::to_string_pretty(&bill_of_materials()?)? + "\n",
-    )?;
-    let sum = |file: &String| -> Result<String> {
+    let image_parts = format!("backlot-operator-{VERSION}.cdx.json");
+    let cli_packages = ["backlot-cli", "backlot-agent"].map(str::to_owned);
+    let image_packages = find_source(&store, "operator")?.binaries;
+    for (file, bill) in [
+        (
+            &parts,
+            bill_of_materials("application", "backlot", &cli_packages)?,
+        ),
+        (
+            &image_parts,
+            bill_of_materials("container", "backlot-operator", &image_packages)?,
+        ),
+    ] {
+        fs::write(folder.join(file), format!("{bill:#}\n"))?;
+    }
+    let sum = |file: &str| -> Result<String> {
         let digest = Sha256::digest(fs::read(folder.join(file))?);
         Ok(format!("{digest:x}  {file}\n"))
     };
@@ -53,7 +76,8 @@ pub fn run() -> Result<()> {
         folder.join("backlot.yaml"),
         serde_json::to_string_pretty(&plugin)?,
     )?;
-    let sums = sum(&name)? + &sum(&parts)? + &sum(&archive)?;
+    let files = [&name, &parts, &image_parts, &archive, "backlot.yaml"];
+    let sums = files.into_iter().map(sum).collect::<Result<String>>()?;
     fs::write(folder.join("SHA256SUMS"), &sums)?;
     print!("{}\n{sums}", folder.display());
     Ok(())
@@ -84,17 +108,16 @@ fn krew_manifest(name: &str, sha256: &str) -> Value {
     })
 }
 
-/// Every crate that is compiled in, in the words of `CycloneDX` 1.5.
-fn bill_of_materials() -> Result<Value> {
+/// A `CycloneDX` 1.5 SBOM of the packages `roots` and their run-time dependencies.
+fn bill_of_materials(kind: &str, name: &str, roots: &[String]) -> Result<Value> {
     let mut cargo = crate::cargo::cargo();
-    let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     cargo.args([
         "metadata",
         "--format-version",
         "1",
         "--locked",
-        "--filter-platform",
-        &platform,
+        "--filter-platform=x86_64-unknown-linux-gnu",
+        "--filter-platform=aarch64-unknown-linux-gnu",
     ]);
     let metadata: Value = serde_json::from_str(&capture(&mut cargo)?)?;
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -105,8 +128,7 @@ fn bill_of_materials() -> Result<Value> {
     let nodes = list(&metadata["resolve"]["nodes"]).into_iter();
     let nodes: BTreeMap<String, Value> = nodes.map(|node| (node["id"].to_string(), node)).collect();
     let programs = packages.iter();
-    let programs =
-        programs.filter(|(_, it)| it["name"] == "backlot-cli" || it["name"] == "backlot-agent");
+    let programs = programs.filter(|(_, it)| roots.iter().any(|root| it["name"] == *root));
     let mut waiting: Vec<String> = programs.map(|(id, _)| id.clone()).collect();
     let mut used = BTreeSet::new();
     while let Some(id) = waiting.pop() {
@@ -133,11 +155,28 @@ fn bill_of_materials() -> Result<Value> {
     });
     Ok(json!({
         "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
-        "metadata": {"component": {"type": "application", "name": "backlot", "version": VERSION}},
+        "metadata": {"component": {"type": kind, "name": name, "version": VERSION}},
         "components": components.collect::<Vec<_>>(),
     }))
 }
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_operator_sbom_lists_every_binary_and_no_test_dependency() {
+        let binaries = find_source(&Store::open().unwrap(), "operator")
+            .unwrap()
+            .binaries;
+        let bill = bill_of_materials("container", "operator", &binaries).unwrap();
+        let components = bill["components"].as_array().unwrap();
+        let lists = |name: &str| components.iter().any(|it| it["name"] == name);
+        assert!(binaries.iter().all(|name| lists(name)));
+        assert!(lists("rustls") && !lists("backlot-testkit"));
+    }
 }

@@ -1,22 +1,24 @@
 //! Installs Backlot on a local cluster the way a platform engineer would: images, Helm chart,
 //! classes.
 
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use backlot_dev_cluster::Layout;
 use backlot_dev_cluster::process::capture;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::{Profile, checkout};
 use clap::Args;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::image;
+use crate::chart::Images;
+use crate::{image, parallel};
 
 /// Namespace of the operator.
 pub const NAMESPACE: &str = "backlot-system";
+
+/// Marks a Helm revision that [`install_chart`] created. Any other upgrade replaces it.
+pub const DESCRIPTION: &str = "Demo or development installation";
 
 /// Arguments of `install` and `demo`.
 #[derive(Args, Clone, Debug)]
@@ -32,7 +34,7 @@ pub struct Arguments {
 #[derive(Args, Clone, Debug)]
 pub struct Types {
     /// Only these types; without it those whose tests are quick (images/<type>/test/quick).
-    #[arg(long = "type")]
+    #[arg(long = "type", value_delimiter = ',')]
     types: Vec<String>,
     /// Every type.
     #[arg(long, conflicts_with = "types")]
@@ -54,6 +56,23 @@ impl Types {
     /// Whether types are chosen by name.
     pub fn are_named(&self) -> bool {
         !self.types.is_empty()
+    }
+
+    /// Whether the user made no choice.
+    pub fn are_default(&self) -> bool {
+        !self.are_named() && !self.all_types
+    }
+
+    /// Names of the chosen types. A type that is chosen by name needs no test profile.
+    pub fn names(&self) -> Result<Vec<String>> {
+        if self.are_named() {
+            return Ok(self.types.clone());
+        }
+        Ok(self
+            .profiles()?
+            .into_iter()
+            .map(|profile| profile.class)
+            .collect())
     }
 
     /// Profiles of the chosen types.
@@ -80,9 +99,8 @@ pub fn local_cluster(name: &str) -> Result<Layout> {
         && provider != "local"
     {
         bail!(
-            "CLUSTER={provider}: images are loaded into local clusters only. Push them to your \
-             registry (cargo xtask image build --all), then helm install backlot deploy/chart \
-             with image.repository and classes set"
+            "CLUSTER={provider}: this command needs the built-in cluster. To install Backlot on \
+             another cluster, see docs/install.md"
         );
     }
     Layout::new(name)
@@ -107,21 +125,10 @@ pub fn client_image() -> Result<String> {
 /// As [`run`], for callers that have the cluster at hand.
 pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
     let start = Instant::now();
-    let profiles = types.profiles()?;
     let store = image::Store::open()?;
-    let mut classes = Map::new();
-    for profile in &profiles {
-        let built = image::load(&store, &cluster.name, &profile.class)?;
-        classes.insert(
-            profile.class.clone(),
-            json!([{"version": built.version, "image": built.pinned()}]),
-        );
-    }
-    let client = image::load(&store, &cluster.name, "client")?;
-    let operator = image::load(&store, &cluster.name, "operator")?;
-    let values = json!({
-        "image": {"repository": operator.repository(), "digest": operator.digest},
-        "classes": classes,
+    let load = |name: &str| Ok(image::load(&store, &cluster.name, name)?.pinned());
+    let (images, client) = deliver_with_client(&types.profiles()?, load)?;
+    let mut values = json!({
         // Nodes are lost often here, and nobody waits for them.
         "replaceAfterSeconds": 10,
         "certManager": true,
@@ -130,66 +137,72 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         // There is no operator of Prometheus here.
         "metrics": {"enabled": true, "podMonitors": false},
     });
-    let kubectl = kubectl(cluster, NAMESPACE);
-    kubectl.make_namespace()?;
-    helm(cluster, &kubectl, &values)?;
-    kubectl.run(&[
-        "rollout",
-        "status",
-        "deployment/backlot-operator",
-        "--timeout=180s",
-    ])?;
-    for profile in &profiles {
-        wait_for(
-            &format!("class {} Ready", profile.class),
-            Duration::from_mins(3),
-            || {
-                let class = kubectl
-                    .get("databaseclass", &profile.class)?
-                    .unwrap_or_default();
-                let conditions = class["status"]["conditions"]
-                    .as_array()
-                    .cloned()
-                    .unwrap_or_default();
-                let current = conditions.iter().find(|condition| {
-                    condition["observedGeneration"] == class["metadata"]["generation"]
-                });
-                match current {
-                    Some(condition) if condition["status"] == "True" => Ok(Some(())),
-                    Some(condition) => bail!("{}", condition["message"]),
-                    None => Ok(None),
-                }
-            },
-        )?;
-    }
+    images.pin(&store, &mut values)?;
+    install_chart(&kubectl(cluster, NAMESPACE), &values)?;
     eprintln!(
-        "installed on cluster {} in {:.0} s; client image {}",
+        "installed on cluster {} in {:.0} s; client image {client}",
         cluster.name,
         start.elapsed().as_secs_f64(),
-        client.pinned()
     );
     Ok(())
 }
 
-fn helm(cluster: &Layout, kubectl: &Kubectl, values: &Value) -> Result<()> {
-    let chart: PathBuf = checkout().join("deploy/chart");
+/// Like [`Images::deliver`], and also delivers and returns the client image.
+pub fn deliver_with_client(
+    profiles: &[Profile],
+    deliver: impl Fn(&str) -> Result<String> + Sync,
+) -> Result<(Images, String)> {
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| deliver("client"));
+        let images = Images::deliver(&Types::of(profiles).names()?, &deliver)?;
+        Ok((images, parallel::join(client)?))
+    })
+}
+
+/// Installs or upgrades the checkout's chart, then waits for the operator and its classes.
+pub fn install_chart(kubectl: &Kubectl, values: &Value) -> Result<()> {
+    let chart = checkout().join("deploy/chart");
+    kubectl.make_namespace()?;
     // Helm installs CRDs once and never upgrades them; here they follow the checkout.
-    kubectl.run(&[
-        "apply",
-        "--server-side",
-        "--force-conflicts",
-        "-f",
-        &chart.join("crds").display().to_string(),
-    ])?;
-    let file = std::env::temp_dir().join(format!("backlot-values-{}.json", std::process::id()));
+    let crds = chart.join("crds").display().to_string();
+    kubectl.run(&["apply", "--server-side", "--force-conflicts", "-f", &crds])?;
+    let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, values.to_string())?;
-    let mut helm = Command::new("helm");
-    helm.envs(cluster.environment())
-        .args(["upgrade", "--install", "backlot"])
-        .arg(&chart)
-        .args(["--namespace", NAMESPACE, "--skip-crds", "--values"])
-        .arg(&file);
-    let installed = capture(&mut helm);
-    std::fs::remove_file(&file)?;
-    installed.map(drop)
+    let mut helm = kubectl.helm(&["upgrade", "--install", "backlot"]);
+    helm.arg(&chart)
+        .args(["--skip-crds", "--description", DESCRIPTION]);
+    capture(helm.arg("--values").arg(file.path()))?;
+    kubectl
+        .run(&[
+            "rollout",
+            "status",
+            "deployment/backlot-operator",
+            "--timeout=180s",
+        ])
+        .context("the operator did not start: see docs/install.md#troubleshooting")?;
+    let mut classes = values["classes"].as_object().into_iter().flatten();
+    classes.try_for_each(|(name, _)| wait_for_class(kubectl, name))
+}
+
+fn wait_for_class(kubectl: &Kubectl, name: &str) -> Result<()> {
+    wait_for(
+        &format!("class {name} Ready"),
+        Duration::from_mins(3),
+        || {
+            let class = kubectl.get("databaseclass", name)?.unwrap_or_default();
+            let mut conditions = class["status"]["conditions"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            let ready = conditions.find(|condition| {
+                condition["type"] == "Ready"
+                    && condition["observedGeneration"] == class["metadata"]["generation"]
+            });
+            match ready {
+                Some(condition) if condition["status"] == "True" => Ok(Some(())),
+                Some(condition) => bail!("{}", condition["message"]),
+                None => Ok(None),
+            }
+        },
+    )
 }

@@ -15,7 +15,7 @@ use super::process;
 use super::store::Store;
 
 /// The name in `FROM`: with a registry at hand, the same name brings the vendor's own base.
-const NAME: &str = "docker.io/library/debian:bookworm-slim";
+pub const NAME: &str = "docker.io/library/debian:bookworm-slim";
 const SUITE: &str = "bookworm";
 /// As the vendor's slim image: merged `/usr`, no documentation but the licences, no translations,
 /// no package lists.
@@ -25,6 +25,8 @@ const RECIPE: &[&str] = &[
     "--include=usr-is-merged",
     "--aptopt=Acquire::Languages \"none\"",
     "--aptopt=APT::AutoRemove::SuggestsImportant \"false\"",
+    // An interrupted build is discarded, so dpkg need not sync each file.
+    "--dpkgopt=force-unsafe-io",
     "--dpkgopt=path-exclude=/usr/share/doc/*",
     "--dpkgopt=path-include=/usr/share/doc/*/copyright",
     "--dpkgopt=path-exclude=/usr/share/info/*",
@@ -47,8 +49,9 @@ pub fn key() -> String {
     format!("{:x}", hash.finalize())[..12].to_owned()
 }
 
-/// Makes the base where the store lacks it. The caller holds the store's lock.
+/// Builds the base image unless the store has it.
 pub fn ensure(store: &Store, engine: &Engine) -> Result<()> {
+    let _lock = store.lock("base")?;
     let ours = format!("localhost/backlot/base:{}", key());
     if !engine.has(&ours)? {
         eprintln!("base: making a minimal Debian {SUITE} from packages (about half a minute)");

@@ -21,7 +21,10 @@ const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
 
 /// Certificate authorities that an administrator added to a Debian machine; `ca-certificates` takes
 /// them up when it is installed.
-const OWN_AUTHORITIES: &str = "/usr/local/share/ca-certificates";
+pub const OWN_AUTHORITIES: &str = "/usr/local/share/ca-certificates";
+
+/// Shared by builds, and exclusive while old layers are removed.
+const LAYERS_LOCK: &str = "layers";
 
 /// Builds every image of the checkout.
 pub fn build_all(store: &Store) -> Result<Vec<Built>> {
@@ -51,7 +54,7 @@ pub fn build(store: &Store, name: &str) -> Result<Built> {
 
 /// Builds an image, or finds that it is built.
 pub fn build_source(store: &Store, source: &Source) -> Result<Built> {
-    let programs = binaries::build(store, &source.binaries)?;
+    let programs = binaries::build(&source.binaries)?;
     let hash = source.hash(&programs)?;
     let started = Instant::now();
     let (built, verb) = match archive::read(store, &source.name, &hash) {
@@ -72,11 +75,13 @@ pub fn build_source(store: &Store, source: &Source) -> Result<Built> {
 }
 
 fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -> Result<Built> {
-    let _lock = store.lock()?;
+    let _lock = store.lock(&format!("image-{}", source.name))?;
     // Another process may have built it while this one waited.
     if let Some(built) = archive::read(store, &source.name, hash) {
         return Ok(built);
     }
+    let layers_in_use = store.lock_file(LAYERS_LOCK)?;
+    layers_in_use.lock_shared()?;
     let engine = Engine::ready(store)?;
     base::ensure(store, &engine)?;
     let repository = archive::repository(&source.name);
@@ -84,16 +89,7 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     let context = context(store, source, programs, hash)?;
     eprintln!("{}: building", source.name);
     let log = store.subfolder("log")?.join(format!("{}.log", source.name));
-    // The host's network, because a machine without an engine has no bridge for builds; no registry
-    // is asked.
-    let mut command = engine.command_with_policy(&[
-        "build",
-        "--isolation",
-        "chroot",
-        "--network",
-        "host",
-        "--pull=never",
-    ]);
+    let mut command = engine.build_command();
     // What this machine trusts beyond the public authorities, builds trust as well, e.g. a
     // company's mirror of packages.
     if Path::new(OWN_AUTHORITIES).is_dir() {
@@ -101,6 +97,9 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
             "--volume",
             &format!("{OWN_AUTHORITIES}:{OWN_AUTHORITIES}:ro"),
         ]);
+    }
+    if !programs.is_empty() {
+        command.arg(prebuilt_option(&context));
     }
     command
         .args(["--tag", &by_content, "--file"])
@@ -151,12 +150,18 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
         bytes,
     };
     archive::write(&built)?;
+    drop(layers_in_use);
     remove_older(store, &engine, &repository, &built)?;
     Ok(built)
 }
 
 /// Removes earlier builds. An image that a container uses stays: no failure.
 fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built) -> Result<()> {
+    // A running build may use their layers. A later build removes them.
+    let layers = store.lock_file(LAYERS_LOCK)?;
+    if layers.try_lock().is_err() {
+        return Ok(());
+    }
     for old in archive::prune(store, built)? {
         engine
             .command(&["image", "rm", &format!("{repository}:{old}")])
@@ -181,14 +186,27 @@ fn context(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -> 
     for file in source.files()? {
         copy(&source.folder.join(&file), &context.join(&file))?;
     }
+    stage_binaries(programs, &context)?;
+    Ok(context)
+}
+
+/// Copies binaries to `bin/` of a build context.
+pub fn stage_binaries(programs: &[PathBuf], context: &Path) -> Result<()> {
     for program in programs {
         let to = context
             .join("bin")
             .join(program.file_name().context("a program has a file name")?);
         copy(program, &to)?;
+        // Symbols are half of an unoptimized binary, and every member pod copies the agent.
+        process::capture(std::process::Command::new("strip").arg(&to))?;
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
-    Ok(context)
+    Ok(())
+}
+
+/// The build option that replaces a Containerfile's `binaries` stage with a staged context.
+pub fn prebuilt_option(context: &Path) -> String {
+    format!("--build-context=binaries={}", context.display())
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use backlot_dev_cluster::packages::{self, Need};
+use backlot_dev_cluster::packages;
 use sha2::{Digest, Sha256};
 
 use super::archive::Built;
@@ -35,17 +35,6 @@ const REGISTRIES_CONF: &str =
 /// Nothing is signed, because nothing is fetched: images are built here.
 const POLICY_JSON: &str = r#"{"default": [{"type": "insecureAcceptAnything"}]}"#;
 
-/// What building and running images needs.
-const PROGRAMS: &[Need] = &[
-    ("podman", "podman"),
-    ("runc", "runc"),
-    ("netavark", "netavark"),
-    ("aardvark-dns", "aardvark-dns"),
-    // netavark calls it and does not say so in its package.
-    ("iptables", "iptables"),
-    ("mmdebstrap", "mmdebstrap"),
-];
-
 /// The engine, ready for commands.
 pub struct Engine {
     wrapper: PathBuf,
@@ -55,7 +44,8 @@ pub struct Engine {
 impl Engine {
     /// Installs the engine where it is absent, and writes its configuration.
     pub fn ready(store: &Store) -> Result<Self> {
-        packages::ensure(PROGRAMS)?;
+        let _lock = store.lock("engine")?;
+        packages::ensure_for("images")?;
         let folder = store.subfolder("engine")?;
         fs::create_dir_all(folder.join("networks"))?;
         let file = |name: &str| folder.join(name);
@@ -86,6 +76,16 @@ impl Engine {
         let mut command = self.command(subcommand);
         command.arg("--signature-policy").arg(&self.policy);
         command
+    }
+
+    /// `podman build` without a registry. It uses the host's network, as there may be no bridge.
+    pub fn build_command(&self) -> Command {
+        self.command_with_policy(&[
+            "build",
+            "--isolation=chroot",
+            "--network=host",
+            "--pull=never",
+        ])
     }
 
     /// Whether the store has the image `reference`.

@@ -129,18 +129,21 @@ impl Source {
         source
     }
 
+    /// The engine version in the image's manifest.
+    pub fn engine_version(&self) -> Result<String> {
+        let path = self.folder.join("db/manifest.yaml");
+        let manifest =
+            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let version = manifest
+            .lines()
+            .find_map(|line| line.strip_prefix("version: "));
+        let version = version.with_context(|| format!("{} has no version", path.display()))?;
+        Ok(version.trim_matches('"').to_owned())
+    }
+
     /// The Containerfile, relative to the folder.
     pub fn containerfile(&self) -> PathBuf {
         Path::new(if self.is_stand_in { STAND_IN } else { "" }).join("Containerfile")
-    }
-
-    /// Hash of the folder's own files, also those of a stand-in; the same on every machine.
-    pub fn fingerprint(&self) -> Result<String> {
-        let mut hash = Sha256::new();
-        for file in self.for_tests().files()? {
-            hash_file(&mut hash, &self.folder.join(&file), &file)?;
-        }
-        Ok(format!("{:x}", hash.finalize())[..16].to_owned())
     }
 
     /// The files of the context, relative to the folder, in a stable order.

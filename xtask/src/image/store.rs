@@ -1,9 +1,10 @@
 //! Where images live: the cache folder, its locks, and the checkout that is built.
 //!
-//! Invariant: whoever changes the image store or an archive holds the store's lock; readers need
-//! none, because files appear by rename only.
+//! Each image has its own lock, so different images build concurrently. Readers need no lock,
+//! because files are replaced atomically.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -22,12 +23,9 @@ impl Store {
         let folder = cache()?.join("images");
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
-        let package = std::env::var_os("CARGO_MANIFEST_DIR")
-            .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-        let checkout = package
-            .parent()
-            .context("xtask lies in a workspace")?
-            .to_path_buf();
+        let checkout = backlot_e2e::profile::checkout()
+            .canonicalize()
+            .context("cannot find the checkout")?;
         Ok(Self { checkout, folder })
     }
 
@@ -49,34 +47,31 @@ impl Store {
         Ok(folder)
     }
 
-    /// Waits until no other process changes the store, and keeps others out while the result lives.
-    pub fn lock(&self) -> Result<File> {
-        let path = self.path("lock");
-        let file = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path);
-        let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) => {
-                eprintln!("waiting for another build of images on this machine");
-            }
-            Err(TryLockError::Error(error)) => {
-                return Err(error).context(format!("cannot lock {}", path.display()));
-            }
-        }
+    /// Waits for the exclusive lock `name`, which is held until the result is dropped.
+    pub fn lock(&self, name: &str) -> Result<File> {
+        let file = self.lock_file(name)?;
         file.lock()
-            .with_context(|| format!("cannot lock {}", path.display()))?;
+            .with_context(|| format!("cannot lock {name} in {}", self.folder.display()))?;
         Ok(file)
+    }
+
+    /// Opens the file of the lock `name` without locking it.
+    pub fn lock_file(&self, name: &str) -> Result<File> {
+        let path = self.subfolder("locks")?.join(name);
+        File::create(&path).with_context(|| format!("cannot open {}", path.display()))
     }
 }
 
-/// Writes a file at once: a reader sees the old content or the new, never half.
+/// Replaces a file atomically, unless it already has this content.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {
-    let part = path.with_extension(format!("part-{}", std::process::id()));
-    fs::write(&part, content).with_context(|| format!("cannot write {}", part.display()))?;
-    fs::set_permissions(&part, fs::Permissions::from_mode(mode))?;
-    fs::rename(&part, path).with_context(|| format!("cannot write {}", path.display()))
+    if fs::read(path).is_ok_and(|present| present == content) {
+        return Ok(());
+    }
+    let replace = || -> Result<()> {
+        let mut part = tempfile::NamedTempFile::new_in(path.parent().context("no parent folder")?)?;
+        part.write_all(content)?;
+        fs::set_permissions(&part, fs::Permissions::from_mode(mode))?;
+        Ok(part.into_temp_path().persist(path)?)
+    };
+    replace().with_context(|| format!("cannot write {}", path.display()))
 }

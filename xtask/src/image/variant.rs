@@ -10,11 +10,7 @@ use super::store::Store;
 
 /// A copy of the folder with `version` in the place of its own, and the files of `test/versions/VERSION` over it.
 pub fn of(store: &Store, source: &Source, version: &str) -> Result<Source> {
-    let manifest = fs::read_to_string(source.folder.join("db/manifest.yaml"))?;
-    let own = manifest.lines().find_map(|it| it.strip_prefix("version: "));
-    let own = own
-        .context("the manifest has no version")?
-        .trim_matches('"');
+    let own = &source.engine_version()?;
     let mut variant = source.clone();
     variant.name = format!("{}-{version}", source.name);
     let name = format!("variants/{}", variant.name);

@@ -1,10 +1,14 @@
 //! The demo: one operator that names no engine runs several; it narrates, and ends with what was
 //! done and where to look.
 
+mod current;
+mod kind;
+mod local;
+mod target;
+
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use backlot_dev_cluster::{Options, up};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::{DemoStep, Profile, checkout};
@@ -12,12 +16,25 @@ use backlot_e2e::store;
 use serde_json::json;
 
 use crate::bench::failover::lose_leaders_node;
-use crate::install::{self, Arguments, Types};
+use crate::install;
+use target::{NAMESPACE, Provider, Target};
 
-/// Namespace of the demo's Databases.
-const NAMESPACE: &str = "demo";
+/// Number of types that the demo runs unless told otherwise. Each adds an image to the first build.
+const DEFAULT_TYPES: usize = 2;
 /// Records that are written at first, and again after the changes.
 const RECORDS: u32 = 100;
+
+/// Arguments of `demo`.
+#[derive(clap::Args, Debug)]
+pub struct Arguments {
+    /// The cluster to run on.
+    #[arg(long, env = "CLUSTER", default_value = "local")]
+    provider: Provider,
+    #[command(flatten)]
+    install: install::Arguments,
+    #[command(flatten)]
+    registry: current::Registry,
+}
 
 /// What was done, for the table at the end.
 pub struct Story {
@@ -41,42 +58,39 @@ impl Story {
         println!("{:>8.1}  in all\n", self.began.elapsed().as_secs_f64());
     }
 
-    pub fn step(&mut self, what: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub fn step<T>(&mut self, what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
         println!("• {what} …");
         let start = Instant::now();
-        work().with_context(|| what.to_owned())?;
+        let result = work().with_context(|| what.to_owned())?;
         let took = start.elapsed().as_secs_f64();
         println!("  done in {took:.1} s");
         self.rows.push((what.to_owned(), took));
-        Ok(())
+        Ok(result)
     }
 }
 
-/// Runs the demo on a local cluster, which it brings up.
+/// Prepares the chosen cluster and runs the demo on it.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    let cluster = install::local_cluster(&arguments.cluster)?;
-    let mut story = Story::new();
-    story.step("build and start a Kubernetes of three nodes", || {
-        up(&cluster, Options::default())
-    })?;
-    let mut profiles = arguments.types.profiles()?;
-    profiles.retain(|profile| arguments.types.are_named() || !profile.demo.is_empty());
-    story.step(
-        "build and load the images, install the operator with its Helm chart",
-        || install::install(&cluster, &Types::of(&profiles)),
-    )?;
-    let kubectl = install::kubectl(&cluster, NAMESPACE);
-    if kubectl.get("namespace", NAMESPACE)?.is_some() {
-        println!("• remove what an earlier demo left");
-        kubectl.remove_namespace()?;
+    let install::Arguments { cluster, types } = &arguments.install;
+    let mut profiles = types.profiles()?;
+    if types.are_default() {
+        profiles.retain(|profile| !profile.demo.is_empty());
+        profiles.truncate(DEFAULT_TYPES);
     }
-    kubectl.make_namespace()?;
+    let mut story = Story::new();
+    let what = "build the images, prepare the cluster, install the Helm chart";
+    let target = story.step(what, || match arguments.provider {
+        Provider::Local => local::prepare(cluster, &profiles),
+        Provider::Kind => kind::prepare(cluster, &profiles),
+        Provider::Current => current::prepare(&arguments.registry, &profiles),
+    })?;
+    let kubectl = &target.kubectl;
     let mut databases = vec![];
     for profile in &profiles {
         let (name, manifest) = example(profile)?;
         println!("• kubectl apply -f examples/{}.yaml", profile.class);
         kubectl.apply(&manifest)?;
-        databases.push(Database::new(&kubectl, &name, profile));
+        databases.push(Database::new(kubectl, &name, profile));
     }
     for database in &databases {
         let what = format!(
@@ -85,21 +99,20 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         );
         story.step(&what, || database.wait_ready(database.profile.members))?;
     }
-    let client = install::client_image()?;
     for database in &databases {
         let what = format!(
             "{}: write and read {RECORDS} records through the binding Secret",
             database.name
         );
         story.step(&what, || {
-            database.start_client(&client)?;
+            database.start_client(&target.client_image)?;
             database.write(1, RECORDS)?;
             database.verify(1, RECORDS)
         })?;
     }
     for database in &databases {
         for step in &database.profile.demo {
-            change(&mut story, &arguments.cluster, database, *step)?;
+            change(&mut story, arguments, &target, database, *step)?;
         }
     }
     for database in &databases {
@@ -113,10 +126,16 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             database.verify(1, 2 * RECORDS)
         })?;
     }
-    print_end(&story, &kubectl, &databases)
+    print_end(&story, &target, &databases)
 }
 
-fn change(story: &mut Story, cluster: &str, database: &Database, step: DemoStep) -> Result<()> {
+fn change(
+    story: &mut Story,
+    arguments: &Arguments,
+    target: &Target,
+    database: &Database,
+    step: DemoStep,
+) -> Result<()> {
     let profile = &database.profile;
     let name = &database.name;
     match step {
@@ -146,9 +165,19 @@ fn change(story: &mut Story, cluster: &str, database: &Database, step: DemoStep)
             }
             Ok(())
         }
-        DemoStep::LoseLeader => lose_leader(story, cluster, database),
-        DemoStep::Restore => restore(story, database),
-        DemoStep::Kill => kill_member(story, database),
+        DemoStep::LoseLeader if arguments.provider == Provider::Local => {
+            lose_leader(story, &arguments.install.cluster, database)
+        }
+        // The demo's store is one ReadWriteOnce volume, which movers on different nodes cannot share.
+        DemoStep::Restore if arguments.provider == Provider::Current => {
+            println!(
+                "• {name}: skipping backup and restore, which need your own BackupStore (docs/backup.md)"
+            );
+            Ok(())
+        }
+        DemoStep::Restore => restore(story, database, &target.client_image),
+        // Only the built-in cluster's nodes may be powered off.
+        DemoStep::LoseLeader | DemoStep::Kill => kill_member(story, database),
     }
 }
 
@@ -169,7 +198,7 @@ fn lose_leader(story: &mut Story, cluster: &str, database: &Database) -> Result<
     Ok(())
 }
 
-fn restore(story: &mut Story, database: &Database) -> Result<()> {
+fn restore(story: &mut Story, database: &Database, client_image: &str) -> Result<()> {
     let (name, vault) = (&database.name, store::make(&database.kubectl)?);
     story.step(&format!("{name}: back it up, and store its log"), || {
         database.edit(&json!({"backup": {"store": vault, "logArchive": true}}))?;
@@ -183,7 +212,7 @@ fn restore(story: &mut Story, database: &Database) -> Result<()> {
         let from = json!({"store": vault, "time": moment});
         let copy = database.restore(&format!("{name}-before"), &from)?;
         println!("  {}", copy.wait_true("Restored")?);
-        copy.start_client(&install::client_image()?)?;
+        copy.start_client(client_image)?;
         copy.verify(1, RECORDS)?;
         // For what the demo shows next.
         database.write(1, RECORDS)
@@ -233,18 +262,18 @@ pub fn example(profile: &Profile) -> Result<(String, String)> {
     Ok((name, text))
 }
 
-fn print_end(story: &Story, kubectl: &Kubectl, databases: &[Database]) -> Result<()> {
+fn print_end(story: &Story, target: &Target, databases: &[Database]) -> Result<()> {
     story.print();
-    println!("{}", kubectl.run(&["get", "databases"])?);
+    println!("{}", target.kubectl.run(&["get", "databases"])?);
     let first = databases
         .first()
         .map_or("NAME", |database| database.name.as_str());
     println!("The databases still run. To look around:");
-    println!("  eval \"$(cargo xtask cluster env)\"");
+    println!("  {}", target.connect_command);
     println!("  kubectl -n {NAMESPACE} get db,pods,pvc");
     println!("  kubectl -n {NAMESPACE} describe db {first}");
     println!("  kubectl explain db.spec");
     println!("  kubectl get databaseclasses");
-    println!("Remove everything: make clean-cluster");
+    println!("Remove everything: {}", target.removal);
     Ok(())
 }

@@ -1,0 +1,190 @@
+//! Builds and pushes images with the user's own podman or docker.
+//!
+//! Unlike `engine`, this needs no root and installs nothing. It uses the user's image store,
+//! registry login and base images.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde_json::Value;
+
+use super::build::{prebuilt_option, stage_binaries};
+use super::source::{self, Source};
+use super::store::Store;
+use super::{binaries, process};
+
+/// A container engine that the user has installed.
+#[derive(Clone, Copy, Debug)]
+pub enum UserEngine {
+    /// Docker with the buildx plugin.
+    Docker,
+    /// Podman, rootless or not.
+    Podman,
+}
+
+impl UserEngine {
+    /// The engine that `CONTAINER_ENGINE` names, or else the first that works.
+    pub fn detect() -> Result<Self> {
+        let candidates: &[Self] = match &*env::var("CONTAINER_ENGINE").unwrap_or_default() {
+            "" => &[Self::Docker, Self::Podman],
+            "docker" => &[Self::Docker],
+            "podman" => &[Self::Podman],
+            other => bail!("CONTAINER_ENGINE={other} is not supported: use podman or docker"),
+        };
+        let mut failures = Vec::new();
+        for engine in candidates {
+            match engine.check() {
+                Ok(()) => return Ok(*engine),
+                Err(error) => failures.push(format!("{error:#}")),
+            }
+        }
+        bail!(
+            "no container engine works: install and start podman, or docker with buildx\n{}",
+            failures.join("\n")
+        )
+    }
+
+    fn check(self) -> Result<()> {
+        if let Self::Docker = self {
+            // `docker` may be a wrapper around podman, which lacks this command.
+            self.run(&["buildx", "ls"])?;
+        }
+        self.run(&["info"]).map(drop)
+    }
+
+    /// Name of the engine's executable.
+    pub fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+        }
+    }
+
+    /// Runs a command of the engine and returns its output.
+    pub fn run(self, arguments: &[&str]) -> Result<String> {
+        process::run(self.program(), arguments)
+    }
+
+    /// Builds the image `name` for this machine and stores it in the engine as `reference`.
+    pub fn build_local(self, store: &Store, name: &str, reference: &str) -> Result<()> {
+        let options: &[&str] = match self {
+            Self::Docker => &["--tag", reference, "--load", "--provenance=false"],
+            Self::Podman => &["--tag", reference],
+        };
+        self.build(store, name, &native_platform(), options)
+    }
+
+    /// Builds the image `name` for `platforms`, pushes it as `reference` and returns its digest.
+    pub fn push(
+        self,
+        store: &Store,
+        name: &str,
+        platforms: &[String],
+        reference: &str,
+    ) -> Result<String> {
+        let digest = match self {
+            Self::Docker => {
+                self.build(
+                    store,
+                    name,
+                    &platforms.join(","),
+                    &["--push", "--tag", reference],
+                )?;
+                let manifest = self.run(&[
+                    "buildx",
+                    "imagetools",
+                    "inspect",
+                    "--format={{json .Manifest}}",
+                    reference,
+                ])?;
+                let manifest: Value = serde_json::from_str(&manifest)?;
+                manifest["digest"].as_str().unwrap_or_default().to_owned()
+            }
+            Self::Podman => {
+                let list = format!("localhost/backlot/{name}:push-{}", std::process::id());
+                self.run(&["manifest", "create", &list])?;
+                let pushed = platforms
+                    .iter()
+                    .try_for_each(|platform| {
+                        self.build(store, name, platform, &["--manifest", &list])
+                    })
+                    .and_then(|()| self.push_manifest_list(&list, reference));
+                let removed = self.run(&["manifest", "rm", &list]);
+                pushed.and_then(|digest| removed.map(|_| digest))?
+            }
+        };
+        ensure!(
+            digest.starts_with("sha256:"),
+            "{} reported no digest for {reference}: upgrade it",
+            self.program()
+        );
+        Ok(digest)
+    }
+
+    fn push_manifest_list(self, list: &str, reference: &str) -> Result<String> {
+        let file = tempfile::NamedTempFile::new()?;
+        let digest_file = format!("--digestfile={}", file.path().display());
+        let destination = format!("docker://{reference}");
+        self.run(&[
+            "manifest",
+            "push",
+            "--all",
+            &digest_file,
+            list,
+            &destination,
+        ])
+        .with_context(|| format!("cannot push {reference}: check REGISTRY and `podman login`"))?;
+        Ok(fs::read_to_string(file)?.trim().to_owned())
+    }
+
+    fn build(self, store: &Store, name: &str, platforms: &str, options: &[&str]) -> Result<()> {
+        let source = source::find(store, name)?;
+        let mut build = Command::new(self.program());
+        if let Self::Docker = self {
+            build.arg("buildx");
+        }
+        build.args(["build", "--platform", platforms]).args(options);
+        build
+            .arg("--file")
+            .arg(source.folder.join(source.containerfile()));
+        let staged = tempfile::tempdir()?;
+        if source.binaries.is_empty() {
+            build.arg(&source.folder);
+        } else if cfg!(target_os = "linux") && platforms == native_platform() {
+            stage_binaries(&host_binaries(&source)?, staged.path())?;
+            build.arg(prebuilt_option(staged.path())).arg(staged.path());
+        } else {
+            build.arg(format!("--build-arg=PROFILE={}", binaries::profile()));
+            build.arg(store.checkout());
+        }
+        let log = store
+            .subfolder("log")?
+            .join(format!("{name}-{}.log", self.program()));
+        eprintln!("{name}: building for {platforms} (log: {})", log.display());
+        process::logged(&mut build, &log).with_context(|| format!("cannot build the image {name}"))
+    }
+}
+
+/// The binaries of an image: those in the folder `BACKLOT_BINARIES`, or else compiled on this machine.
+pub fn host_binaries(source: &Source) -> Result<Vec<PathBuf>> {
+    let Some(folder) = env::var_os("BACKLOT_BINARIES") else {
+        return binaries::build(&source.binaries);
+    };
+    Ok(source
+        .binaries
+        .iter()
+        .map(|name| Path::new(&folder).join(name))
+        .collect())
+}
+
+/// The platform of containers that this machine runs without emulation.
+pub fn native_platform() -> String {
+    let architecture = match env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    format!("linux/{architecture}")
+}
