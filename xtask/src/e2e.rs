@@ -1,13 +1,12 @@
-//! End-to-end tests on a local cluster of their own: up, install, test, down.
+//! Runs end-to-end scenarios (`e2e/tests`) on a local cluster: start, install, test, remove.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::process::Command;
+use std::fs;
 
 use anyhow::Result;
 use backlot_dev_cluster::process::passed_through;
-use backlot_dev_cluster::{Layout, Options, down, up};
+use backlot_dev_cluster::{Layout, Options, cache, down, up};
 use backlot_e2e::cluster::{CLUSTER, TYPES, XTASK};
-use backlot_e2e::profile::checkout;
+use backlot_e2e::profile::{Profile, checkout};
 use clap::Args;
 
 use crate::install::{Types, install, local_cluster};
@@ -15,67 +14,116 @@ use crate::install::{Types, install, local_cluster};
 /// Arguments of `e2e`.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// Use this local cluster and leave it; without it, one of its own is made and removed.
+    /// Use this local cluster and leave it running. Default: a temporary cluster.
     #[arg(long)]
     cluster: Option<String>,
     #[command(flatten)]
     types: Types,
-    /// Only tests whose file is so named, e.g. `bad_input`.
-    #[arg(long = "promise")]
-    promises: Vec<String>,
-    /// Also compare the in-memory API server with the real one.
-    #[arg(long)]
-    conformance: bool,
+    /// Name of a file in e2e/tests, such as `bad_input`. Can be repeated.
+    #[arg(long = "scenario", alias = "promise", default_value = "smoke")]
+    scenarios: Vec<String>,
 }
 
-/// A name that another checkout on the same machine does not have.
-fn own_name() -> Result<String> {
-    let mut hasher = DefaultHasher::new();
-    checkout().canonicalize()?.hash(&mut hasher);
-    Ok(format!("e2e-{:06x}", hasher.finish() & 0x00ff_ffff))
+/// How a scenario takes part in the qualification.
+pub enum Scope {
+    /// It runs once for each engine that has the tested capability.
+    PerEngine(fn(&Profile) -> bool),
+    /// It tests the operator, so one engine is enough.
+    Once,
+    /// Like `Once`, but it creates its own cluster and installs Backlot itself.
+    OwnCluster,
 }
 
-/// Runs the tests; a cluster of their own is removed also when they fail.
-pub fn run(arguments: &Arguments) -> Result<()> {
-    let name = arguments.cluster.clone().map_or_else(own_name, Ok)?;
-    let cluster = local_cluster(&name)?;
-    up(&cluster, Options::default())?;
-    let outcome = test(arguments, &cluster);
-    if arguments.cluster.is_none() {
-        down(&cluster)?;
+/// The scope of a scenario. A scenario that skips some engines must be listed with the same
+/// condition, or the support matrix would report a pass for them.
+pub fn scope(scenario: &str) -> Scope {
+    use Scope::{Once, OwnCluster, PerEngine};
+    match scenario {
+        "demo_without_root" | "install_guide" => OwnCluster,
+        "bad_images"
+        | "gitops_health"
+        | "installed_rights"
+        | "ipv6"
+        | "operator_unavailable"
+        | "operator_upgrade"
+        | "sites_are_one_fleet"
+        | "some_namespaces"
+        | "tutorial" => Once,
+        "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
+        "backups_are_restored" => PerEngine(|it| it.backup.is_some()),
+        "certificates_come_from_cert_manager" => PerEngine(|it| it.offers.takes_issuers),
+        "clients_come_from_outside" => PerEngine(Profile::can_be_exposed),
+        "connections_are_encrypted" | "credentials_are_rotated" => {
+            PerEngine(|it| it.script("once").is_some())
+        }
+        "leader_dies" => PerEngine(|it| it.offers.has_leader),
+        "leader_is_cut_off" => PerEngine(|it| it.script("session").is_some()),
+        "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
+        "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
+        "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
+        _ => PerEngine(|_| true),
     }
-    outcome
+}
+
+/// Names of all scenarios, sorted.
+pub fn scenarios() -> Result<Vec<String>> {
+    let mut names = vec![];
+    for entry in fs::read_dir(checkout().join("e2e/tests"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|it| it == "rs") || path.join("main.rs").is_file() {
+            names.extend(path.file_stem().map(|name| name.display().to_string()));
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Runs the scenarios. A temporary cluster is removed even if they fail.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    // A worker removes the clusters with its name if it has to kill this process.
+    let name = (arguments.cluster.clone())
+        .or_else(|| std::env::var("WORKER_CLUSTER").ok())
+        .unwrap_or_else(|| format!("e2e{}", std::process::id()));
+    let outcome = test(arguments, &local_cluster(&name)?);
+    if arguments.cluster.is_some() {
+        return outcome;
+    }
+    outcome.and(remove_clusters(&name))
+}
+
+/// Removes the local cluster `name` and the clusters `name-*` that scenarios create beside it.
+pub fn remove_clusters(name: &str) -> Result<()> {
+    let folder = cache()?.join("clusters");
+    fs::create_dir_all(&folder)?;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let found = entry.file_name().display().to_string();
+        if entry.path().is_dir() && (found == name || found.starts_with(&format!("{name}-"))) {
+            down(&Layout::new(&found)?)?;
+        }
+    }
+    Ok(())
 }
 
 fn test(arguments: &Arguments, cluster: &Layout) -> Result<()> {
-    install(cluster, &arguments.types)?;
-    if arguments.conformance {
-        let test = ["test", "-p", "backlot-testkit"];
-        let mut cargo = cargo(cluster)?;
-        cargo.args(test);
-        cargo.args(["--test", "api_server_conformance", "--", "--nocapture"]);
-        passed_through(&mut cargo)?;
-    }
     let profiles = arguments.types.profiles()?;
     let names: Vec<_> = profiles.iter().map(|profile| &*profile.class).collect();
-    let mut cargo = cargo(cluster)?;
-    cargo.env(TYPES, names.join(","));
-    cargo.args(["test", "-p", "backlot-e2e", "--no-fail-fast"]);
-    for promise in &arguments.promises {
-        cargo.args(["--test", promise]);
+    crate::cargo::build_command_line()?;
+    let mut cargo = crate::cargo::cargo();
+    cargo.args(["test", "--locked", "--no-fail-fast"]);
+    for scenario in &arguments.scenarios {
+        cargo.args(["--test", scenario]);
     }
     cargo.args(["--", "--test-threads=1", "--nocapture"]);
+    cargo.env(TYPES, names.join(","));
+    cargo.env(CLUSTER, &cluster.name);
+    cargo.env(XTASK, crate::cargo::xtask()?);
+    let has_own_cluster = |name: &String| matches!(scope(name), Scope::OwnCluster);
+    if !arguments.scenarios.iter().all(has_own_cluster) {
+        up(cluster, Options::default())?;
+        install(cluster, &arguments.types)?;
+        cargo.envs(cluster.environment());
+        cargo.env("BACKLOT_KUBECONFIG", cluster.kubeconfig());
+    }
     passed_through(&mut cargo)
-}
-
-/// cargo, whose tests find the cluster.
-fn cargo(cluster: &Layout) -> Result<Command> {
-    let mut cargo = crate::cargo::cargo();
-    crate::cargo::build_command_line()?;
-    cargo
-        .envs(cluster.environment())
-        .env("BACKLOT_KUBECONFIG", cluster.kubeconfig())
-        .env(CLUSTER, &cluster.name)
-        .env(XTASK, std::env::current_exe()?);
-    Ok(cargo)
 }

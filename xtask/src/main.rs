@@ -2,6 +2,7 @@
 
 mod bench;
 mod cargo;
+mod chart;
 mod demo;
 mod demo_fleet;
 mod dist;
@@ -9,6 +10,10 @@ mod e2e;
 mod image;
 mod install;
 mod mutants;
+mod suite;
+mod parallel;
+mod push;
+mod sign;
 
 use std::process::ExitCode;
 
@@ -33,14 +38,30 @@ enum Command {
     Install(install::Arguments),
     /// Make what people get: `backlot` as one static binary, with checksums and a bill of materials.
     Dist,
+    /// Publish the operator image, database images and Helm chart to a registry.
+    Push(push::Arguments),
+    /// Sign the results of `push` and `dist` with cosign.
+    Sign(sign::Arguments),
     /// Print numbers, measured on a local cluster.
     Bench(bench::Arguments),
-    /// Test the promises on a real Kubernetes with real engines.
+    /// Check formatting, lints, workflows and dependencies.
+    Lint,
+    /// Run the tests that need neither containers nor a cluster.
+    Unit {
+        /// Arguments of `cargo nextest run`, such as a part of a test's name.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Run lints, unit tests and short tests with real engines, as continuous integration does.
+    Test,
+    /// Run the long tests that have no current result, and record the results.
+    Qualify(suite::qualify::Arguments),
+    /// Run end-to-end scenarios on a local cluster with real engines.
     E2e(e2e::Arguments),
     /// Break the rules of elections one by one: a test must notice each.
     Mutants,
     /// One operator, several databases: create, use, change, break, verify.
-    Demo(install::Arguments),
+    Demo(demo::Arguments),
     /// Two clusters and a hub: one view, a patch in waves, a site cut off.
     DemoFleet(install::Types),
 }
@@ -65,8 +86,14 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Cluster(arguments) => backlot_dev_cluster::run(arguments),
         Command::Image(command) => image::run(command),
         Command::Install(arguments) => install::run(&arguments),
+        Command::Push(arguments) => push::run(&arguments),
+        Command::Sign(arguments) => sign::run(&arguments),
         Command::Dist => dist::run(),
         Command::Bench(arguments) => bench::run(&arguments),
+        Command::Lint => suite::check::lint(),
+        Command::Unit { arguments } => suite::check::unit(&arguments),
+        Command::Test => suite::test::run(),
+        Command::Qualify(arguments) => suite::qualify::run(&arguments),
         Command::E2e(arguments) => e2e::run(&arguments),
         Command::Mutants => mutants::run(),
         Command::DemoFleet(types) => demo_fleet::run(&types),

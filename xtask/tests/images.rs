@@ -11,7 +11,6 @@ const TOLD: &str = "The folder has ";
 const COLUMNS: usize = 100;
 /// Generated, the same in all images, or in the place of an engine that cannot be had.
 const NOT_COUNTED: &[&str] = &[
-    "test/results.json",
     "db/lib/sdk.sh",
     "db/lib/sdk.py",
     "test/stand-in/",
@@ -30,7 +29,7 @@ fn images_are_short_and_so_are_their_lines() {
             continue;
         };
         let path = root.join(file);
-        if path.is_symlink() || !path.exists() || name == "test/results.json" {
+        if path.is_symlink() || !path.exists() {
             continue;
         }
         let text = fs::read_to_string(path).unwrap();

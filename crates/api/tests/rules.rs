@@ -3,8 +3,25 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by it")]
 
 use backlot_api::{Database, Operation};
-use kube::core::cel::{validate_cel, validate_cel_update};
+use kube::CustomResourceExt;
+use kube_cel::{ValidationErrors, Validator};
+use serde::Serialize;
 use serde_json::{Value, json};
+
+fn schema<T: CustomResourceExt>() -> Value {
+    json!(T::crd())["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
+}
+
+fn validate_cel<T: CustomResourceExt + Serialize>(object: &T) -> Result<(), ValidationErrors> {
+    Validator::new().validate(&schema::<T>(), &json!(object), None)
+}
+
+fn validate_cel_update<T: CustomResourceExt + Serialize>(
+    new: &T,
+    old: &T,
+) -> Result<(), ValidationErrors> {
+    Validator::new().validate(&schema::<T>(), &json!(new), Some(&json!(old)))
+}
 
 fn database(name: &str, spec: Value) -> Database {
     let mut database = Database::new(name, serde_json::from_value(spec).unwrap());

@@ -72,7 +72,7 @@ const ROWS: &[(&str, &str, &str)] = &[
 pub fn run(arguments: &Arguments) -> Result<()> {
     packages::ensure(&[("zstd", "zstd"), ("restic", "restic"), ("time", "time")])?;
     let store = Store::open()?;
-    let mover = image::build_binaries(&store, &["backlot-mover".to_owned()], |cargo| {
+    let mover = image::build_binaries(&["backlot-mover".to_owned()], |cargo| {
         cargo.args(["--example", "throughput"]);
     })?;
     let ours = mover[0].with_file_name("examples/throughput");

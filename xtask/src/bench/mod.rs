@@ -40,6 +40,7 @@ enum Suite {
 
 /// Runs a suite.
 pub fn run(arguments: &Arguments) -> Result<()> {
+    crate::image::use_release_profile();
     match &arguments.suite {
         Suite::Skeleton(arguments) => skeleton::run(arguments),
         Suite::Failover(arguments) => failover::run(arguments),

@@ -6,10 +6,10 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::Kubectl;
-use backlot_e2e::profile::{Profile, checkout};
+use backlot_e2e::profile::Profile;
 use clap::Args;
 use serde_json::Value;
 
@@ -247,14 +247,10 @@ fn memory() -> Result<()> {
 }
 
 fn sizes() -> Result<()> {
-    let folder = checkout().join("target/static");
-    let triple = fs::read_dir(&folder)?
-        .filter_map(Result::ok)
-        .map(|entry| entry.path())
-        .find(|path| path.join("release/backlot-agent").exists());
-    let folder = triple.context("no static build")?.join("release");
-    for name in ["backlot-operator", "backlot-agent"] {
-        let bytes = fs::metadata(folder.join(name))?.len();
+    let names = ["backlot-operator", "backlot-agent"].map(str::to_owned);
+    let files = crate::image::build_binaries(&names, |_| ())?;
+    for (name, file) in names.iter().zip(files) {
+        let bytes = fs::metadata(file)?.len();
         println!(
             "size: {name} {}.{} MB",
             bytes / 1_000_000,

@@ -12,10 +12,10 @@ use super::build::build_source;
 use super::engine::Engine;
 use super::process;
 use super::store::Store;
-use super::{binaries, packages, source, types};
+use super::{binaries, packages, source};
 use crate::cargo::cargo;
 
-/// Checks that fit the time of `make test`, on images that its end-to-end tests run as well.
+/// A short selection of checks, for use while an image is edited.
 const QUICK: &str = "founds-although-killed-midway,joins-although-killed-midway,another-member-leads,\
                      no-secret-is-seen,extra-test-passes";
 
@@ -29,7 +29,7 @@ pub struct Kit {
 impl Kit {
     /// Builds the kit and the agent.
     pub fn ready(store: &Store) -> Result<Self> {
-        let [agent] = &binaries::build(store, &["backlot-agent".to_owned()])?[..] else {
+        let [agent] = &binaries::build(&["backlot-agent".to_owned()])?[..] else {
             bail!("no agent was built")
         };
         let mut cargo = cargo();
@@ -70,24 +70,22 @@ pub fn quick() -> Vec<String> {
 }
 
 /// Builds the images and runs the kit on each with `arguments`, and with `test/extra` where there is
-/// one. With `keep_results` the results are
-/// kept beside the image, in `test/results.json`.
+/// one.
 pub fn conform(
     store: &Store,
     names: &[String],
     arguments: &[String],
-    keep_results: bool,
 ) -> Result<()> {
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
     let mut failed = vec![];
     for name in names {
         let source = source::find(store, name)?;
-        // Before the run: the folder may be edited meanwhile.
-        let fingerprint = source.fingerprint()?;
         let built = build_source(store, &source.for_tests())?;
         engine.give(&built)?;
-        let results = store.checkout().join("target/conform").join(name);
+        // Several levels of one image can run at the same time.
+        let results = format!("target/conform/{name}-{}", std::process::id());
+        let results = store.checkout().join(results);
         let mut command = kit.command(&built.by_content(), &results, arguments);
         let extra = source.folder.join("test/extra");
         if extra.is_file() {
@@ -102,15 +100,6 @@ pub fn conform(
             Some(0) => {}
             Some(1) => failed.push(format!("{name}{}", failures(&results)?)),
             _ => bail!("the conformance kit could not work on {name}"),
-        }
-        if keep_results {
-            // They are published, and this machine's paths are nobody's business.
-            let root = format!("{}/", store.checkout().display());
-            let text = fs::read_to_string(results.join("results.json"))?.replace(&root, "");
-            let mut found: Value = serde_json::from_str(&text)?;
-            // What the results are of, so that nobody takes them for those of a later image.
-            found["source"] = fingerprint.into();
-            types::keep(&source, found)?;
         }
     }
     if failed.is_empty() {

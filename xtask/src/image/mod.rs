@@ -2,7 +2,7 @@
 //!
 //! Every image is an ordinary Containerfile, so the same folders build anywhere. Here they are
 //! built by podman in a store of the project's own under the cache, on a Debian base made from
-//! packages. The machine's own engine configuration is never touched, and one lock keeps several
+//! packages. The machine's own engine configuration is never touched, and locks keep several
 //! checkouts on one machine apart.
 
 mod archive;
@@ -16,18 +16,21 @@ mod lint;
 mod list;
 mod load;
 mod outdated;
+mod portability;
 mod source;
 mod store;
-mod types;
+mod user_engine;
 mod variant;
 
 use backlot_dev_cluster::{packages, process};
 use clap::Subcommand;
 
-pub use binaries::build_with as build_binaries;
+pub use binaries::{build_with as build_binaries, profile as cargo_profile, use_release_profile};
 pub use build::{build, build_all};
 pub use load::load;
+pub use source::find as find_source;
 pub use store::Store;
+pub use user_engine::{UserEngine, native_platform};
 
 /// Builds an image, and runs a command in it to its end, without a network.
 pub fn run_once(
@@ -83,10 +86,6 @@ pub enum Command {
         /// Folder names, as for `build`.
         #[arg(required = true)]
         names: Vec<String>,
-        /// Keep the results beside the image, in test/results.json, where docs/types.md is made
-        /// from them.
-        #[arg(long)]
-        keep_results: bool,
         /// Arguments of `backlot conform`, after `--`.
         #[arg(last = true)]
         arguments: Vec<String>,
@@ -97,10 +96,17 @@ pub enum Command {
         #[arg(long)]
         fix: bool,
     },
+    /// Check that a plain `podman build` compiles a working operator image. This is a full compilation.
+    CheckPlainBuild,
+    /// Cross-compile the operator image's binaries for arm64 and start them under qemu-user. This is a full compilation.
+    CheckArm64,
+    /// Write the Debian base (base.tar) and the operator's binaries (bin/), for builds in another container engine.
+    ExportInputs {
+        /// An existing folder.
+        folder: std::path::PathBuf,
+    },
     /// Show newer patch levels of what images pin.
     Outdated,
-    /// Write docs/types.md from the results kept beside the images.
-    Types,
     /// Test the conformance kit: images that break one rule each, and the check that must catch it.
     ConformSelftest {
         /// Names of rules or checks; all when absent.
@@ -120,22 +126,23 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     let store = Store::open()?;
     match command {
         Command::Build { all: true, .. } => build_all(&store).map(drop),
-        Command::Build { names, all: false } => names
-            .iter()
-            .try_for_each(|name| build(&store, name).map(drop)),
+        Command::Build { names, all: false } => {
+            crate::parallel::map(&names, |name| build(&store, name)).map(drop)
+        }
         Command::List { json } => list::list(&store, json),
         Command::Load { names, cluster } => names.iter().try_for_each(|name| {
             load(&store, &cluster, name).map(|built| println!("{}", built.pinned()))
         }),
-        Command::Test { names } => conform::conform(&store, &names, &conform::quick(), false),
+        Command::Test { names } => conform::conform(&store, &names, &conform::quick()),
         Command::Conform {
             names,
-            keep_results,
             arguments,
-        } => conform::conform(&store, &names, &arguments, keep_results),
+        } => conform::conform(&store, &names, &arguments),
         Command::Lint { fix } => lint::lint(&store, fix),
+        Command::CheckPlainBuild => portability::check_plain_build(&store),
+        Command::CheckArm64 => portability::check_arm64(&store),
+        Command::ExportInputs { folder } => portability::export_inputs(&store, &folder),
         Command::Outdated => outdated::outdated(&store),
-        Command::Types => types::write(&store),
         Command::ConformSelftest { names } => conform_selftest::selftest(&store, &names),
         Command::Engine { arguments } => engine::Engine::ready(&store)?.interactive(&arguments),
     }

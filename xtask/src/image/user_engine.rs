@@ -103,6 +103,10 @@ impl UserEngine {
                 manifest["digest"].as_str().unwrap_or_default().to_owned()
             }
             Self::Podman => {
+                // A base image's tag holds one platform at a time, so such builds must not overlap.
+                let _lock = (platforms.len() > 1)
+                    .then(|| store.lock("multi-platform"))
+                    .transpose()?;
                 let list = format!("localhost/backlot/{name}:push-{}", std::process::id());
                 self.run(&["manifest", "create", &list])?;
                 let pushed = platforms
@@ -110,6 +114,8 @@ impl UserEngine {
                     .try_for_each(|platform| {
                         self.build(store, name, platform, &["--manifest", &list])
                     })
+                    .and_then(|()| self.run(&["manifest", "inspect", &list]))
+                    .and_then(|index| check_platforms(name, &index, platforms))
                     .and_then(|()| self.push_manifest_list(&list, reference));
                 let removed = self.run(&["manifest", "rm", &list]);
                 pushed.and_then(|digest| removed.map(|_| digest))?
@@ -157,6 +163,10 @@ impl UserEngine {
             build.arg(prebuilt_option(staged.path())).arg(staged.path());
         } else {
             build.arg(format!("--build-arg=PROFILE={}", binaries::profile()));
+            if let Self::Podman = self {
+                // Podman 4.3 does not predefine it for FROM.
+                build.arg(format!("--build-arg=BUILDPLATFORM={}", native_platform()));
+            }
             build.arg(store.checkout());
         }
         let log = store
@@ -165,6 +175,21 @@ impl UserEngine {
         eprintln!("{name}: building for {platforms} (log: {})", log.display());
         process::logged(&mut build, &log).with_context(|| format!("cannot build the image {name}"))
     }
+}
+
+/// Fails unless an image index has every platform. Podman 4.3 can silently reuse a cached image of
+/// another architecture.
+fn check_platforms(name: &str, index: &str, platforms: &[String]) -> Result<()> {
+    let index: Value = serde_json::from_str(index)?;
+    for platform in platforms {
+        let architecture = platform.split('/').nth(1);
+        let mut images = index["manifests"].as_array().into_iter().flatten();
+        ensure!(
+            images.any(|image| image["platform"]["architecture"].as_str() == architecture),
+            "podman did not build {name} for {platform}: check that its base image supports that platform, or upgrade podman"
+        );
+    }
+    Ok(())
 }
 
 /// The binaries of an image: those in the folder `BACKLOT_BINARIES`, or else compiled on this machine.
@@ -187,4 +212,17 @@ pub fn native_platform() -> String {
         other => other,
     };
     format!("linux/{architecture}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_that_lacks_a_platform_is_rejected() {
+        let index = r#"{"manifests": [{"platform": {"architecture": "arm64", "os": "linux"}}]}"#;
+        let platforms = ["linux/arm64", "linux/amd64"].map(str::to_owned);
+        assert!(check_platforms("acme", index, &platforms[..1]).is_ok());
+        assert!(check_platforms("acme", index, &platforms).is_err());
+    }
 }

@@ -1,12 +1,11 @@
 //! A member without a container: the agent's real processes below a directory of their own, and an
 //! operator to talk to it.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use backlot_standard::layout::names;
@@ -387,15 +386,17 @@ pub fn agent_binary() -> String {
 
 /// A port for one test: below the range that the kernel takes clients' ports from, and never given
 /// twice, because the agent shares its port with any other agent.
+///
+/// Tests run in separate processes, so the UDP port of the same number serves as the reservation.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 20_000 + u16::try_from(std::process::id() % 100).unwrap() * 100;
-    loop {
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % 100;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    let first = 20_000 + u16::try_from(std::process::id() % 10_000).unwrap();
+    let reserve = |port| {
+        let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+        TcpListener::bind(("0.0.0.0", port)).ok()?;
+        std::mem::forget(reservation);
+        Some(port)
+    };
+    (first..32_000).find_map(reserve).unwrap()
 }
 
 fn children(parent: Pid) -> Vec<(Pid, String)> {

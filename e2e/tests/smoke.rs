@@ -1,0 +1,137 @@
+//! The shortest test of TLS, accounts, failover and point-in-time recovery, all on one database.
+//!
+//! `make test` runs it. Each feature also has a longer scenario of its own in `make qualify`.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::knocker::Knocker;
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::store;
+use serde_json::json;
+
+type Step = fn(&Scene, &Database) -> Result<()>;
+
+/// Records that the database holds before the first step.
+const RECORDS: u32 = 20;
+
+#[test]
+fn tls_accounts_recovery_and_failover_work() -> Result<()> {
+    for profile in profiles()? {
+        let Some(scene) = scene(&format!("smoke-{}", profile.class))? else {
+            return Ok(());
+        };
+        let database = Database::in_use(&scene, "db", &profile, RECORDS)?;
+        let archives_log = profile.backup.as_ref().is_some_and(|it| it.spool.is_some());
+        let steps: [(&str, bool, Step); 4] = [
+            ("TLS", profile.script("once").is_some(), tls_is_required),
+            ("accounts", profile.grants.is_some(), grants_are_enforced),
+            (
+                "point-in-time recovery",
+                archives_log,
+                recovery_stops_at_the_target_time,
+            ),
+            (
+                "failover",
+                database.has_failover()?,
+                writes_continue_without_the_leader,
+            ),
+        ];
+        for (name, _, step) in steps.into_iter().filter(|(_, applies, _)| *applies) {
+            let started = Instant::now();
+            step(&scene, &database).with_context(|| format!("{name}\n{}", database.story()))?;
+            println!(
+                "{:<12} {:>4} s  {name}",
+                profile.class,
+                started.elapsed().as_secs()
+            );
+        }
+        database.verify(1, RECORDS)?;
+        scene.clean_up()?;
+        store::remove(&scene.kubectl)?;
+    }
+    Ok(())
+}
+
+fn tls_is_required(_: &Scene, database: &Database) -> Result<()> {
+    database.wait_true("Encrypted")?;
+    let client = Knocker::new(database)?;
+    client.once("/bindings/db")?;
+    ensure!(
+        client.once("/bindings/db clear").is_err(),
+        "a plaintext connection was accepted"
+    );
+    Ok(())
+}
+
+fn grants_are_enforced(scene: &Scene, database: &Database) -> Result<()> {
+    let [write, read] = database.profile.grants.as_ref().context("no grants")?;
+    let connect_as = |name: &str, grant| {
+        let account = json!({
+            "apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": name},
+            "spec": {"database": database.name, "grants": [grant]},
+        });
+        scene.kubectl.apply(&account.to_string())?;
+        scene
+            .kubectl
+            .wait_says("account", name, "can connect", LIMIT)?;
+        let application = database.with_binding(&format!("{name}-account"));
+        application.start_client(&scene.image("client")?)?;
+        anyhow::Ok(application)
+    };
+    let writer = connect_as("writer", write)?;
+    writer.write(1, RECORDS)?;
+    Knocker::new(&writer)?.once("/bindings/db")?;
+    let reader = connect_as("reader", read)?;
+    reader.verify(1, RECORDS)?;
+    ensure!(
+        Knocker::new(&reader)?.once("/bindings/db").is_err(),
+        "a read-only account can write"
+    );
+    Ok(())
+}
+
+fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Result<()> {
+    let store = store::make(&scene.kubectl)?;
+    database.edit(&json!({"backup": {"store": store, "logArchive": true}}))?;
+    database.wait_true("Protected")?;
+    database.wait_ready(database.profile.members)?;
+    // These records are newer than the base backup, so only the archived log has them.
+    database.write(101, 110)?;
+    let target_time = store::moment();
+    database.write(111, 120)?;
+    let restored = database.restore("restored", &json!({"store": store, "time": target_time}))?;
+    restored.wait_true("Restored")?;
+    restored.start_client(&scene.image("client")?)?;
+    restored.verify(1, RECORDS)?;
+    restored.verify(101, 110)?;
+    ensure!(
+        restored.client(&["verify", "111", "111"]).is_err(),
+        "the restored database has a record from after the target time"
+    );
+    Ok(())
+}
+
+/// The leader's node is cordoned, so its pod cannot return before another member has taken over.
+fn writes_continue_without_the_leader(scene: &Scene, database: &Database) -> Result<()> {
+    let old_leader = database.leader()?.context("the database has no leader")?;
+    let node = database.node_of(&old_leader)?;
+    let fail_over = || {
+        scene
+            .kubectl
+            .run(&["delete", "pod", &old_leader, "--grace-period=0", "--force"])?;
+        wait_for("a new leader", LIMIT, || {
+            Ok(database.leader()?.filter(|it| *it != old_leader))
+        })?;
+        database.write(201, 210)?;
+        database.verify(1, RECORDS)
+    };
+    scene.kubectl.run(&["cordon", &node])?;
+    let outcome = fail_over();
+    scene.kubectl.run(&["uncordon", &node])?;
+    outcome?;
+    database.wait_ready(database.profile.members)?;
+    database.verify(201, 210)
+}

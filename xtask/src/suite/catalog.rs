@@ -1,0 +1,230 @@
+//! Every job of the qualification: its name, its command and the files that its result depends on.
+//!
+//! Engines and e2e scenarios are discovered in the checkout, so a new one cannot be forgotten.
+
+use std::fs;
+
+use anyhow::Result;
+use backlot_e2e::profile::{Profile, checkout};
+
+use super::inputs;
+use crate::e2e::{self, Scope};
+
+/// Inputs of every job, as Git pathspecs.
+const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
+const PRODUCT: &str = "crates/*/src/* :!crates/fleet/src xtask/src/image";
+const CONFORMANCE: &str = ":!crates/hub/src images/extra.sh dev/images";
+const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser xtask/src/e2e.rs xtask/src/install* \
+                          :!crates/conform/src";
+
+/// One command whose exit code is its result.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// `GROUP/NAME`, or `GROUP/NAME/ENGINE` for a job that runs once per engine.
+    pub name: String,
+    /// Shell command, run in the checkout. `$XTASK` is this program.
+    pub command: String,
+    /// Git pathspecs of its inputs.
+    inputs: Vec<String>,
+}
+
+impl Job {
+    /// A job whose `inputs` are lists of pathspecs, separated by spaces.
+    pub fn new(name: impl Into<String>, command: impl Into<String>, inputs: &[&str]) -> Self {
+        let pathspecs = inputs.iter().chain([&BUILD]).flat_map(|it| it.split(' '));
+        Self {
+            name: name.into(),
+            command: command.into(),
+            inputs: pathspecs.map(str::to_owned).collect(),
+        }
+    }
+
+    /// Hash of its input files as they are now, its command and the Cargo profile.
+    pub fn hash(&self) -> Result<String> {
+        let settings = format!("{} {}", self.command, crate::image::cargo_profile());
+        inputs::hash(&checkout(), &self.inputs, &settings)
+    }
+
+    /// Whether each part of `filter` is a part of its name: `e2e/acme` matches `e2e/smoke/acme`.
+    pub fn matches(&self, filter: &str) -> bool {
+        let is_in_name = |wanted| self.name.split('/').any(|part| part == wanted);
+        filter.split('/').all(is_in_name)
+    }
+
+    /// Whether it runs on the cluster that a worker keeps between jobs.
+    pub fn uses_worker_cluster(&self) -> bool {
+        self.command.contains("$WORKER_CLUSTER")
+    }
+}
+
+/// All jobs, in the order in which they run.
+pub fn all() -> Result<Vec<Job>> {
+    let profiles = Profile::all()?;
+    let mut jobs = vec![];
+    for engine in engines()? {
+        jobs.extend(conformance(&engine)?);
+    }
+    for profile in &profiles {
+        for scenario in e2e::scenarios()? {
+            if matches!(e2e::scope(&scenario), Scope::PerEngine(applies) if applies(profile)) {
+                let name = format!("e2e/{scenario}/{}", profile.class);
+                jobs.push(end_to_end(name, &scenario, profile));
+            }
+        }
+    }
+    // Scenarios that test the operator rather than an engine need only one engine.
+    if let Some(profile) = profiles.iter().find(|profile| profile.is_quick()) {
+        for scenario in e2e::scenarios()? {
+            if !matches!(e2e::scope(&scenario), Scope::PerEngine(_)) {
+                jobs.push(end_to_end(format!("e2e/{scenario}"), &scenario, profile));
+            }
+        }
+        let engine = &profile.class;
+        jobs.push(Job::new(
+            "platform/oldest-kubernetes",
+            format!(
+                "BACKLOT_KUBERNETES=oldest \"$XTASK\" e2e --type {engine} --scenario smoke \
+                 --scenario edits_reach_every_member --scenario changes_are_planned"
+            ),
+            &[PRODUCT, END_TO_END, &format!("e2e/tests images/{engine}")],
+        ));
+    }
+    jobs.extend(
+        OTHER_JOBS
+            .iter()
+            .map(|(name, command, inputs)| Job::new(*name, *command, inputs)),
+    );
+    Ok(jobs)
+}
+
+/// Name, command and inputs of the jobs that do not depend on the list of engines.
+const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
+    (
+        "kit/good-image",
+        r#""$XTASK" image conform fake -- --level 2 --patience 120"#,
+        &[PRODUCT, CONFORMANCE],
+    ),
+    (
+        "kit/broken-images",
+        r#""$XTASK" image conform-selftest"#,
+        &[PRODUCT, CONFORMANCE, "images"],
+    ),
+    (
+        "backup/object-stores",
+        "dev/test-object-stores",
+        &["crates/mover crates/api/src crates/standard/src dev/test-object-stores"],
+    ),
+    (
+        "simulation/sweeps",
+        r#"BACKLOT_SWEEP=full "$XTASK" unit --profile sweep"#,
+        &["crates .config dev/images"],
+    ),
+    (
+        "simulation/election-mutants",
+        r#""$XTASK" mutants"#,
+        &["crates/election xtask/src/mutants.rs"],
+    ),
+    (
+        "simulation/api-server",
+        r#""$XTASK" e2e --scenario api_server_conformance"#,
+        &["crates/testkit crates/api/src dev"],
+    ),
+    (
+        "local-cluster/selftest",
+        r#""$XTASK" cluster selftest"#,
+        &["dev"],
+    ),
+    (
+        "local-cluster/cgroup-v2",
+        r#"dev/cgroup-v2/run "$XTASK" cluster"#,
+        &["dev"],
+    ),
+    (
+        "local-cluster/csi",
+        r#""$XTASK" cluster csi-sanity"#,
+        &["dev/csi"],
+    ),
+];
+
+/// Names of the engine images, sorted.
+pub fn engines() -> Result<Vec<String>> {
+    let mut names = vec![];
+    for entry in fs::read_dir(checkout().join("images"))? {
+        let entry = entry?;
+        if entry.path().join("db/manifest.yaml").is_file() {
+            names.push(entry.file_name().display().to_string());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// The manifest of an engine's image.
+pub fn manifest(engine: &str) -> Result<serde_json::Value> {
+    let path = checkout().join(format!("images/{engine}/db/manifest.yaml"));
+    Ok(serde_norway::from_str(&fs::read_to_string(path)?)?)
+}
+
+/// One job per conformance level that the image claims. Level 0 is part of each; level 4 has no checks.
+fn conformance(engine: &str) -> Result<Vec<Job>> {
+    let manifest = manifest(engine)?;
+    let mut levels = vec![1, 2];
+    levels.extend(manifest["backup"].is_object().then_some(3));
+    let links = &manifest["links"];
+    let has_links = ["mirror", "stretch", "peer"]
+        .iter()
+        .any(|family| links[family].is_object());
+    levels.extend(has_links.then_some(5));
+    let job = |level| {
+        Job::new(
+            format!("conformance/level-{level}/{engine}"),
+            format!(r#""$XTASK" image conform {engine} -- --only L{level}"#),
+            &[PRODUCT, CONFORMANCE, &format!("images/{engine}")],
+        )
+    };
+    Ok(levels.into_iter().map(job).collect())
+}
+
+fn end_to_end(name: String, scenario: &str, profile: &Profile) -> Job {
+    let engine = &profile.class;
+    let mut command = format!(r#""$XTASK" e2e --type {engine} --scenario {scenario}"#);
+    let mut inputs = format!("e2e/tests/{scenario}* images/{engine}");
+    match e2e::scope(scenario) {
+        Scope::OwnCluster => inputs += " xtask/src Makefile docs/install.md",
+        Scope::PerEngine(_) | Scope::Once => command += " --cluster $WORKER_CLUSTER",
+    }
+    if scenario == "tutorial" {
+        inputs += " docs/tutorial.md";
+    }
+    Job::new(name, command, &[PRODUCT, END_TO_END, &inputs])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_scenario_and_every_engine_has_a_job() {
+        let jobs = all().unwrap();
+        for name in [e2e::scenarios().unwrap(), engines().unwrap()].concat() {
+            assert!(jobs.iter().any(|job| job.matches(&name)), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_input_matches_a_file() {
+        let hash = |pathspec: String| inputs::hash(&checkout(), &[pathspec], "").unwrap();
+        let empty = hash("no-such-file".to_owned());
+        let pathspecs = all().unwrap().into_iter().flat_map(|job| job.inputs);
+        for pathspec in pathspecs.collect::<std::collections::BTreeSet<_>>() {
+            assert_ne!(hash(pathspec.replace(":!", "")), empty, "{pathspec}");
+        }
+    }
+
+    #[test]
+    fn a_filter_matches_whole_parts_of_a_name() {
+        let job = Job::new("e2e/smoke/acme", "true", &[]);
+        assert!(job.matches("acme") && job.matches("e2e/acme") && job.matches(&job.name));
+        assert!(!job.matches("acm") && !job.matches("conformance/acme"));
+    }
+}

@@ -1,0 +1,62 @@
+//! Lints and unit tests: everything that needs neither a container engine nor a cluster.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::Result;
+use backlot_dev_cluster::process::{capture, exists, passed_through};
+use backlot_dev_cluster::{cache, packages};
+use backlot_e2e::profile::checkout;
+
+use crate::cargo::cargo;
+
+const ACTIONLINT: &str = "1.7.12";
+const CARGO_DENY: &str = "0.19.0";
+const CARGO_NEXTEST: &str = "0.9.132";
+
+/// Checks formatting, Clippy lints, workflows and dependency policy.
+pub fn lint() -> Result<()> {
+    passed_through(cargo().args(["fmt", "--all", "--check"]))?;
+    passed_through(cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))?;
+    crate::image::run(crate::image::Command::Lint { fix: false })?;
+    passed_through(actionlint()?.current_dir(checkout()))?;
+    let program = cargo_tool("cargo-deny", CARGO_DENY)?;
+    let deny = || crate::cargo::command(&program);
+    passed_through(deny().args(["check", "bans", "licenses", "sources"]))?;
+    if capture(deny().args(["fetch", "db"])).is_err() {
+        eprintln!("warning: advisories were not checked, because their database is unreachable");
+        return Ok(());
+    }
+    passed_through(deny().args(["check", "advisories"]))
+}
+
+/// Runs the unit and simulation tests. `arguments` go to `cargo nextest run`.
+pub fn unit(arguments: &[String]) -> Result<()> {
+    let mut nextest = crate::cargo::command(cargo_tool("cargo-nextest", CARGO_NEXTEST)?);
+    passed_through(nextest.args(["nextest", "run", "--locked"]).args(arguments))
+}
+
+/// A pinned tool from conda-forge, or built from source if micromamba is not installed.
+fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+    if exists("micromamba") {
+        return packages::from_conda_forge(name, version);
+    }
+    let root = cache()?.join(format!("tools/{name}-{version}-from-source"));
+    let program = root.join("bin").join(name);
+    if !program.exists() {
+        let mut install = cargo();
+        install.args(["install", "--locked", "--debug", name, "--version", version]);
+        passed_through(install.arg("--root").arg(root))?;
+    }
+    Ok(program)
+}
+
+fn actionlint() -> Result<Command> {
+    if exists("micromamba") {
+        return packages::from_conda_forge("actionlint", ACTIONLINT).map(Command::new);
+    }
+    let mut go = Command::new("go");
+    let module = format!("github.com/rhysd/actionlint/cmd/actionlint@v{ACTIONLINT}");
+    go.args(["run", &module]);
+    Ok(go)
+}
