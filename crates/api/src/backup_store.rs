@@ -97,8 +97,11 @@ pub struct BackupStoreSpec {
 
 /// Whether a store works.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct BackupStoreStatus {
+    /// Generation of the spec that this status describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
     /// Ready: it was written to and read from after its last edit.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

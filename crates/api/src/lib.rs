@@ -23,6 +23,7 @@ mod group;
 pub mod job;
 pub mod labels;
 pub mod link;
+pub mod metadata;
 pub mod operation;
 mod placement;
 pub mod protection;
@@ -55,7 +56,7 @@ pub use volume_snapshot::VolumeSnapshot;
 
 /// Every definition of a custom resource.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
-    vec![
+    let mut definitions = vec![
         Account::crd(),
         Backup::crd(),
         BackupStore::crd(),
@@ -69,7 +70,11 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         link::LinkHalf::crd(),
         Operation::crd(),
         Rollout::crd(),
-    ]
+    ];
+    definitions
+        .iter_mut()
+        .for_each(schema::default_observed_generation);
+    definitions
 }
 
 /// Field manager of every write.

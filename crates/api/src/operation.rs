@@ -146,6 +146,9 @@ pub struct RecoverQuorum {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OperationStatus {
+    /// Generation of the spec that this status describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
     /// Who led when it began; recorded before anybody is asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
@@ -170,6 +173,6 @@ impl Operation {
     /// Whether nothing will be done for it any more.
     pub fn is_over(&self) -> bool {
         let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
-        conditions.any(|condition| condition.status == "True")
+        conditions.any(|it| ["Complete", "Failed"].contains(&&*it.type_) && it.status == "True")
     }
 }

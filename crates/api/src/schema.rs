@@ -2,6 +2,9 @@
 
 use backlot_standard::manifest::DurabilityLevel;
 use k8s_openapi::api::core::v1::Toleration;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, JSON,
+};
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 
@@ -92,4 +95,19 @@ pub fn moment(_: &mut SchemaGenerator) -> Schema {
 pub fn patterns(_: &mut SchemaGenerator) -> Schema {
     let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._-]+[*]?$"});
     json_schema!({"type": "array", "maxItems": 32, "items": item})
+}
+
+/// Defaults `status.observedGeneration` to -1. kstatus reports an object without it as healthy.
+pub fn default_observed_generation(definition: &mut CustomResourceDefinition) {
+    let statuses = definition.spec.versions.iter_mut().filter_map(|version| {
+        let root = version.schema.as_mut()?.open_api_v3_schema.as_mut()?;
+        root.properties.as_mut()?.get_mut("status")
+    });
+    for status in statuses {
+        status.default = Some(JSON(json!({"observedGeneration": -1})));
+        let fields = status.properties.as_mut();
+        if let Some(field) = fields.and_then(|it| it.get_mut("observedGeneration")) {
+            field.default = Some(JSON(json!(-1)));
+        }
+    }
 }

@@ -278,7 +278,11 @@ async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Out
 }
 
 fn text(rollout: &Rollout) -> String {
-    let Some(status) = &rollout.status else {
+    let Some(status) = rollout
+        .status
+        .as_ref()
+        .filter(|it| !it.conditions.is_empty())
+    else {
         return "No hub has looked at it yet.\n".to_owned();
     };
     let rows = columns::targets(rollout)

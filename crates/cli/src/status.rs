@@ -124,6 +124,7 @@ fn conditions(all: &[Condition]) -> String {
         "Encrypted",
         "Protected",
         "Restored",
+        "Stalled",
     ];
     let conditions = kinds.iter().filter_map(|kind| find(all, kind));
     let rows = conditions.map(|it| {

@@ -17,6 +17,7 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::founding_record::FoundingRecord;
+use crate::health::{self, Conditions as _};
 use crate::reason::counted;
 use crate::snapshot::{ImageFacts, UsableImage, annotation};
 
@@ -394,28 +395,23 @@ pub fn class_status(
         .map(|version| version.version.clone())
         .collect();
     let status = if is_ready { "True" } else { "False" };
-    let previous = class.status.as_ref().and_then(|known| {
-        known
-            .conditions
-            .iter()
-            .find(|condition| condition.type_ == "Ready" && condition.status == status)
-    });
+    let previous = class
+        .find_condition("Ready")
+        .filter(|it| it.status == status);
+    let ready = Condition {
+        type_: "Ready".to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        observed_generation: class.metadata.generation,
+        last_transition_time: previous.map_or(Time(now), |it| it.last_transition_time.clone()),
+    };
     DatabaseClassStatus {
         observed_generation: class.metadata.generation,
         engine,
         versions_summary: Some(summary.join(", ")),
         versions: listed.clone(),
-        conditions: vec![Condition {
-            type_: "Ready".to_owned(),
-            status: status.to_owned(),
-            reason: reason.to_owned(),
-            message,
-            observed_generation: class.metadata.generation,
-            last_transition_time: previous.map_or_else(
-                || Time(now),
-                |condition| condition.last_transition_time.clone(),
-            ),
-        }],
+        conditions: health::carry_over([ready], class.conditions()),
     }
 }
 

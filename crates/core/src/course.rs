@@ -37,8 +37,6 @@ pub(crate) fn conditions(
         }
     };
     let failed = failed.map(|status| condition("Failed", status));
-    [condition("Complete", complete)]
-        .into_iter()
-        .chain(failed)
-        .collect()
+    let computed = [condition("Complete", complete)].into_iter().chain(failed);
+    crate::health::carry_over(computed, before)
 }

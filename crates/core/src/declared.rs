@@ -301,7 +301,7 @@ impl Facts<'_> {
         );
         Step::Tell(DatabaseObjectStatus {
             observed_generation: generation,
-            conditions: vec![ready(outcome, &before.conditions, generation, self.now)],
+            conditions: ready(outcome, &before.conditions, generation, self.now),
             applied: applied.or(before.applied),
         })
     }

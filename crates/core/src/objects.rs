@@ -16,6 +16,7 @@ use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
 use crate::credentials::Record;
+use crate::health::Conditions as _;
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::link_record::LinkRecord;
@@ -23,7 +24,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, exposure, names, origin, pods, volumes};
+use crate::{aside, exposure, member_defaults, names, origin, pods, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
 /// deletes it, never made anew over live data.
@@ -305,6 +306,11 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if pods::revision(pod) != member.revision && !group.may_be_needed(member) && may_go {
         // Those that others count on have their turn (`change::restarting`).
         replace_pod(pod, plan);
+    } else if member_defaults::needs_new_pod(group, member, pod) && may_go {
+        plan.writes.push(Write::Delete {
+            target: Target::of(Kind::Pod, pod),
+            why: "the pod never started and the pod defaults have changed",
+        });
     } else if group.has_lost_node(name) == Some(true) {
         // `change::replacing` tells of it.
     } else if let Some(why) = pods::lasting_trouble(pod, group.snapshot.now) {
@@ -346,6 +352,7 @@ pub(crate) fn member_pod(
     member: &MemberRecord,
     revision: &Revision,
     image: &UsableImage,
+    use_default_nodes: bool,
 ) -> build::Object {
     build::pod(&build::MemberPod {
         wanted: group.wanted,
@@ -355,6 +362,7 @@ pub(crate) fn member_pod(
         revision,
         image,
         operator: &group.snapshot.operator,
+        use_default_nodes,
         is_from_snapshot: is_from_snapshot(group, &member.name),
         succeeds: (group.changes(ChangeKind::Move))
             .find_map(|change| Some(group.member(&change.member)?.ordinal))
@@ -380,14 +388,18 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
         ));
         return;
     };
-    plan.writes
-        .push(Write::Create(member_pod(group, member, revision, image)));
+    let Some(use_default_nodes) = member_defaults::use_default_nodes(group, member, revision, plan)
+    else {
+        return;
+    };
+    let pod = member_pod(group, member, revision, image, use_default_nodes);
+    plan.writes.push(Write::Create(pod));
     // Volumes that are taken back have no pods at first, and an update removes the pod itself.
     let is_update = next
         .changes
         .iter()
         .any(|change| change.member == member.name);
-    let has_status = group.snapshot.database.status.is_some();
+    let has_status = !group.snapshot.database.conditions().is_empty();
     if member.state == MemberState::Joined && has_status && !is_update {
         plan.events.push(Event {
             reason: "PodReplaced",

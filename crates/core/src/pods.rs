@@ -90,10 +90,22 @@ pub fn trouble(pod: &Pod) -> Option<String> {
     };
     let waiting = waiting.find(|waiting| !is_normal(waiting.reason.as_deref()))?;
     let reason = waiting.reason.clone().unwrap_or_default();
-    Some(format!(
-        "{reason}: {}",
-        waiting.message.clone().unwrap_or_default()
-    ))
+    let message = waiting.message.as_deref().unwrap_or_default();
+    let is_pull_error = matches!(&*reason, "ErrImagePull" | "ImagePullBackOff");
+    let hint = pull_secret_hint(pod).filter(|_| is_pull_error);
+    Some(format!("{reason}: {message}{}", hint.unwrap_or_default()))
+}
+
+/// The kubelet skips a missing pull Secret, so a pod's status shows only the registry's response.
+fn pull_secret_hint(pod: &Pod) -> Option<String> {
+    let secrets = pod.spec.as_ref()?.image_pull_secrets.as_ref()?;
+    let names: Vec<_> = secrets.iter().map(|secret| &*secret.name).collect();
+    let (names, namespace) = (names.join(", "), pod.namespace()?);
+    (!names.is_empty()).then(|| {
+        format!(
+            ". Check that each pull Secret ({names}) exists in namespace {namespace} and is valid"
+        )
+    })
 }
 
 /// What stands in the way of a pod that is not new: volumes and nodes take some seconds to be found.
@@ -136,4 +148,15 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
 pub(crate) fn address(pod: &Pod) -> Option<&str> {
     let runs = pod.metadata.deletion_timestamp.is_none() && !has_ended(pod);
     pod.status.as_ref()?.pod_ip.as_deref().filter(|_| runs)
+}
+
+/// Every address of a running pod, the primary one first. A dual-stack pod has one per family.
+pub(crate) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
+    let primary = address(pod);
+    let all = primary
+        .and(pod.status.as_ref())
+        .and_then(|it| it.pod_ips.as_ref());
+    primary
+        .into_iter()
+        .chain(all.into_iter().flatten().map(|it| it.ip.as_str()))
 }

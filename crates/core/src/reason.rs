@@ -136,24 +136,27 @@ pub(crate) fn truncate(message: &str) -> String {
     message
 }
 
-/// The condition `Ready` of a resource that has no other: what is well, or why not.
+/// The conditions of a resource that computes only `Ready`.
 pub(crate) fn ready(
     outcome: Result<String, Refusal>,
     before: &[Condition],
     observed_generation: Option<i64>,
     now: Timestamp,
-) -> Condition {
+) -> Vec<Condition> {
     let (status, reason, message) = match outcome {
         Ok(message) => ("True", "Ready", message),
         Err(why) => ("False", why.reason, why.message),
     };
-    let same = before.iter().find(|it| it.status == status);
-    Condition {
+    let same = before
+        .iter()
+        .find(|it| it.type_ == "Ready" && it.status == status);
+    let ready = Condition {
         type_: "Ready".to_owned(),
         status: status.to_owned(),
         reason: reason.to_owned(),
         message: truncate(&message),
         observed_generation,
         last_transition_time: same.map_or(Time(now), |it| it.last_transition_time.clone()),
-    }
+    };
+    crate::health::carry_over([ready], before)
 }

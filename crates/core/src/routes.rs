@@ -50,8 +50,8 @@ pub fn routes(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
         .iter()
         // A Database on its way out keeps its routes true, and gets no new ones.
         .filter(|(service, _)| !is_deleted || live(service).is_some())
-        .filter_map(|(service, endpoints)| {
-            write(wanted, service, &route, endpoints, live(service))
+        .flat_map(|(service, endpoints)| {
+            write(snapshot, wanted, service, &route, endpoints, live(service))
         });
     writes.chain(strange).collect()
 }
@@ -218,7 +218,8 @@ fn is_known_to_others(snapshot: &Snapshot, leader: &str, term: u64) -> bool {
 }
 
 fn has_address(snapshot: &Snapshot, member: &str, address: &str) -> bool {
-    snapshot.objects.pod(member).and_then(pods::address) == Some(address)
+    let pod = snapshot.objects.pod(member);
+    pod.is_some_and(|pod| pods::addresses(pod).any(|it| it == address))
 }
 
 /// Followers that are not heard of just now keep their place in the route while the kubelet says that
@@ -259,24 +260,79 @@ fn is_running_follower(status: &MemberStatus) -> bool {
             .is_some_and(|role| role.role == Role::Follower || is_mirror && !role.writable)
 }
 
+fn family_of(address: &str) -> &'static str {
+    if address.contains(':') {
+        "IPv6"
+    } else {
+        "IPv4"
+    }
+}
+
+/// The same members with their addresses of one family. Members without one are omitted.
+fn in_family(snapshot: &Snapshot, endpoints: &[Endpoint], family: &str) -> Vec<Endpoint> {
+    let translate = |endpoint: &Endpoint| {
+        let pod = snapshot.objects.pod(&endpoint.member)?;
+        let address = pods::addresses(pod).find(|it| family_of(it) == family)?;
+        Some(Endpoint {
+            member: endpoint.member.clone(),
+            address: address.to_owned(),
+        })
+    };
+    endpoints.iter().filter_map(translate).collect()
+}
+
+/// The address family of a slice: that of its Service if possible, because kube-proxy uses no other.
+/// An empty slice retains its family. Returns `None` if there is neither a slice nor an endpoint.
+fn slice_family<'a>(
+    snapshot: &Snapshot,
+    service: &str,
+    endpoints: &[Endpoint],
+    live: Option<&'a EndpointSlice>,
+) -> Option<&'a str> {
+    let service = named(&snapshot.objects.services, service);
+    let cluster_ip = service.and_then(|it| it.spec.as_ref()?.cluster_ip.as_deref());
+    let current = live.map(|slice| slice.address_type.as_str());
+    let candidates = [
+        cluster_ip.filter(|it| *it != "None").map(family_of),
+        current,
+        endpoints.first().map(|it| family_of(&it.address)),
+    ];
+    candidates
+        .into_iter()
+        .flatten()
+        .find(|family| !in_family(snapshot, endpoints, family).is_empty())
+        .or(current)
+}
+
 fn write(
+    snapshot: &Snapshot,
     wanted: &Wanted,
     service: &str,
     route: &str,
     endpoints: &[Endpoint],
     live: Option<&EndpointSlice>,
-) -> Option<Write> {
-    let object = build::slice(wanted, service, route, endpoints);
-    let Some(live) = live else {
-        // Nowhere to go yet: the route is made with its first endpoint.
-        return (!endpoints.is_empty()).then_some(Write::Create(object));
+) -> Vec<Write> {
+    let Some(family) = slice_family(snapshot, service, endpoints, live) else {
+        // The slice is created with its first endpoint.
+        return vec![];
     };
-    let value = serde_json::to_value(live).ok()?;
-    if build::covers(&value, &object.body) || (endpoints.is_empty() && live.endpoints.is_empty()) {
-        return None;
+    let endpoints = in_family(snapshot, endpoints, family);
+    let object = build::slice(wanted, service, route, family, &endpoints);
+    let Some(live) = live else {
+        return vec![Write::Create(object)];
+    };
+    let value = serde_json::json!(live);
+    let is_current =
+        build::covers(&value, &object.body) || (endpoints.is_empty() && live.endpoints.is_empty());
+    if is_current || numbers(route) < numbers(&present_route(Some(live))) {
+        return vec![];
     }
-    if numbers(route) < numbers(&present_route(Some(live))) {
-        return None;
+    if live.address_type == family {
+        return vec![Write::Apply(object.at(&value))];
     }
-    Some(Write::Apply(object.at(&value)))
+    let delete = Write::Delete {
+        target: Target::of(Kind::Slice, live),
+        why: "its address family is immutable and must change",
+    };
+    vec![delete, Write::Create(object)]
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use backlot_kubeio::errors::describe;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
@@ -42,10 +43,9 @@ pub(crate) async fn keep(client: Client) -> Result<Ports> {
                     for_all.send_replace(public);
                     for_proxy.send_replace(front_proxy);
                 }
-                Err(error) => tracing::warn!(
-                    error = format!("{error:#}"),
-                    "certificates stay as they are"
-                ),
+                Err(error) => {
+                    tracing::warn!(error = describe(&*error), "certificates stay as they are")
+                }
             }
         }
     });

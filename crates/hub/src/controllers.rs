@@ -3,11 +3,15 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use backlot_core::health::{self, HealthRules, Source};
 use backlot_kubeio::cache::{self, Cache, Grouping, Rules};
 use backlot_kubeio::controller::{Controller, work};
+use backlot_kubeio::events::Events;
 use backlot_kubeio::queue::{Queue, Rank};
+use backlot_kubeio::writes::{self, WriteOutcome};
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, Resource};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Watches a kind, and has so many workers reconcile it from now on; answers its cache.
@@ -48,4 +52,20 @@ where
         touched,
     ));
     cache
+}
+
+/// Records or clears a rejected write in the status and the events of `owner`.
+pub(crate) async fn report<K>(
+    client: &Client,
+    owner: &K,
+    outcome: &WriteOutcome,
+) -> kube::Result<()>
+where
+    K: HealthRules + Serialize + DeserializeOwned,
+{
+    let events = Events::new(client.clone(), "hub");
+    let revise = |rejection: Option<&str>| {
+        health::with_rejection(owner, Source::Main, rejection, crate::view::now())
+    };
+    writes::report(client, &events, outcome, revise).await
 }

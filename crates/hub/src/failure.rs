@@ -1,5 +1,8 @@
 //! Why a request to the hub is not served.
 
+use backlot_api::fleet::Address;
+use backlot_core::fleet::summary::line;
+use backlot_kubeio::writes::WriteOutcome;
 use std::time::Duration;
 
 use axum::Json;
@@ -26,6 +29,12 @@ impl Failure {
 
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// Classifies this as the failure of a write to the object of this kind at `address`.
+    pub fn write_outcome(&self, kind: &str, address: &Address) -> WriteOutcome {
+        let message = format!("{kind} {address}: {}", line(&self.message));
+        WriteOutcome::of_response(self.code.as_u16(), message)
     }
 
     /// As a `Status` of Kubernetes.

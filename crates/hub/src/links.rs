@@ -8,10 +8,12 @@ use std::time::Duration;
 use backlot_api::fleet::Address;
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_core::health;
 use backlot_core::link::hub::step;
 use backlot_core::snapshot::Observed;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use futures::future::{join, join_all};
 use http::StatusCode;
 use kube::api::{Patch, PatchParams, PostParams};
@@ -45,6 +47,23 @@ impl Controller for Links {
     type Error = kube::Error;
 
     async fn reconcile(&self, key: &Key, _: u64) -> kube::Result<Option<Duration>> {
+        let mut outcome = WriteOutcome::default();
+        let result = Box::pin(self.advance(key, &mut outcome)).await;
+        outcome.merge(WriteOutcome::of(&result));
+        if let Some(link) = self.cache.get(key) {
+            controllers::report(&self.hub.client, &*link, &outcome).await?;
+        }
+        result
+    }
+}
+
+impl Links {
+    /// Takes the next step, and adds the results of writes to sites to `written`.
+    async fn advance(
+        &self,
+        key: &Key,
+        written: &mut WriteOutcome,
+    ) -> kube::Result<Option<Duration>> {
         let Some(link) = self.cache.get(key) else {
             return Ok(None);
         };
@@ -68,6 +87,7 @@ impl Controller for Links {
             .filter(|it| it.resource_version().is_none())
         {
             if let Err(failure) = self.write(&link, new, true).await {
+                written.merge(failure.write_outcome("LinkHalf", link.spec.at(new.spec.side)));
                 halves[new.spec.side.index()] = Observed::Unknown(failure.message);
                 next = step(&link, &halves, view::now());
             }
@@ -75,12 +95,11 @@ impl Controller for Links {
         if next.is_over && link.metadata.deletion_timestamp.is_some() {
             return self.hold(&link, false).await;
         }
-        if link.status.as_ref() != Some(&next.status) || !next.halves.is_empty() {
-            let decision = next.status.decision.clone();
-            let decided = DatabaseLink {
-                status: Some(next.status),
-                ..DatabaseLink::clone(&link)
-            };
+        let decision = next.status.decision.clone();
+        let mut decided = DatabaseLink::clone(&link);
+        decided.status = Some(next.status);
+        health::update(&mut decided, view::now());
+        if link.status != decided.status || !next.halves.is_empty() {
             let api = Api::all(self.hub.client.clone());
             self.cache.advance(
                 &link,
@@ -92,22 +111,20 @@ impl Controller for Links {
             }
         }
         let outcomes = join_all(next.halves.iter().map(|it| self.write(&link, it, false))).await;
-        for failure in outcomes
-            .into_iter()
-            .filter_map(Result::err)
-            .filter(|it| it.code != StatusCode::CONFLICT)
-        {
-            tracing::warn!(
-                link = key.name,
-                error = failure.message,
-                "a half is not written; it is tried again"
-            );
+        for (half, outcome) in next.halves.iter().zip(outcomes) {
+            let Err(failure) = outcome else { continue };
+            written.merge(failure.write_outcome("LinkHalf", link.spec.at(half.spec.side)));
+            if failure.code != StatusCode::CONFLICT {
+                tracing::warn!(
+                    link = key.name,
+                    error = failure.message,
+                    "a half is not written; it is tried again"
+                );
+            }
         }
         Ok(Some(next.pause))
     }
-}
 
-impl Links {
     fn halves(&self, at: &Address) -> Result<Api<LinkHalf>, Failure> {
         Ok(Api::namespaced(
             self.hub.view.client(&at.site)?,

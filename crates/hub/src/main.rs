@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use backlot_hub::settings::Settings;
 use backlot_hub::sites::tunnel;
+use backlot_kubeio::errors::describe;
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -37,7 +38,7 @@ async fn main() -> anyhow::Result<()> {
         }
     };
     tokio::select! {
-        outcome = Box::pin(work) => outcome,
+        outcome = Box::pin(work) => outcome.map_err(|error| anyhow::anyhow!(describe(&*error))),
         _ = terminate.recv() => Ok(()),
     }
 }

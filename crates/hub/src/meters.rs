@@ -12,6 +12,7 @@ use backlot_api::fleet::{FleetUsage, FleetUsageSpec};
 use backlot_api::labels;
 use backlot_core::fleet::rollout::Fleet;
 use backlot_core::fleet::usage::Meter;
+use backlot_kubeio::errors::describe;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{ListParams, PostParams};
@@ -27,7 +28,10 @@ const PREFIX: &str = "usage-";
 pub async fn keep(hub: Arc<Hub>) {
     loop {
         if let Err(error) = count(&hub).await {
-            tracing::warn!(%error, "usage not read; it is tried again");
+            tracing::warn!(
+                error = describe(&error),
+                "usage not read; it is tried again"
+            );
         }
         tokio::time::sleep(PERIOD).await;
     }
@@ -56,7 +60,7 @@ async fn count(hub: &Hub) -> kube::Result<()> {
             ),
             Err(error) => tracing::warn!(
                 site,
-                error = format!("{error:#}"),
+                error = describe(&*error),
                 "usage not counted; it is tried again"
             ),
         }

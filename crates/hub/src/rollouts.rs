@@ -10,8 +10,10 @@ use backlot_api::fleet::Address;
 use backlot_api::rollout::{RolloutSpec, Target};
 use backlot_api::{Database, DatabaseClass, Rollout};
 use backlot_core::fleet::rollout::{self, DryRun, Edit, Step, Values};
+use backlot_core::health;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_plan::{Inspections, plan};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -51,6 +53,23 @@ impl Controller for Rollouts {
     type Error = kube::Error;
 
     async fn reconcile(&self, key: &Key, _: u64) -> kube::Result<Option<Duration>> {
+        let mut outcome = WriteOutcome::default();
+        let result = Box::pin(self.advance(key, &mut outcome)).await;
+        outcome.merge(WriteOutcome::of(&result));
+        if let Some(rollout) = self.cache.get(key) {
+            controllers::report(&self.hub.client, &*rollout, &outcome).await?;
+        }
+        result
+    }
+}
+
+impl Rollouts {
+    /// Takes the next step, and adds the results of writes to sites to `written`.
+    async fn advance(
+        &self,
+        key: &Key,
+        written: &mut WriteOutcome,
+    ) -> kube::Result<Option<Duration>> {
         let Some(stored) = self.cache.get(key).filter(|it| !rollout::is_over(it)) else {
             return Ok(None);
         };
@@ -62,10 +81,9 @@ impl Controller for Rollouts {
         };
         if stored.status.as_ref() != Some(&status) || !edits.is_empty() {
             pause += REST_PER_TARGET * u32::try_from(status.targets.len()).unwrap_or(0);
-            let decided = Rollout {
-                status: Some(status),
-                ..Rollout::clone(&stored)
-            };
+            let mut decided = Rollout::clone(&stored);
+            decided.status = Some(status);
+            health::update(&mut decided, crate::view::now());
             let api = Api::all(self.hub.client.clone());
             self.cache.advance(
                 &stored,
@@ -81,6 +99,7 @@ impl Controller for Rollouts {
         .await;
         for (edit, outcome) in edits.iter().zip(outcomes) {
             if let Err(failure) = outcome {
+                written.merge(failure.write_outcome("Database", &edit.target.address));
                 tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "not edited; it is tried again");
             }
         }

@@ -16,6 +16,7 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use crate::deadline::WATCH_SECONDS;
+use crate::errors::describe;
 use crate::item::Item;
 
 /// Objects that a list brings at once: they are held whole until the next page, and anybody may make
@@ -429,7 +430,12 @@ pub async fn keep<K>(
             Ok(None) => {}
             Err(error) => {
                 let kind = std::any::type_name::<K>();
-                tracing::warn!(kind, scope, %error, "watch interrupted; it is tried again");
+                tracing::warn!(
+                    kind,
+                    scope,
+                    error = describe(&error),
+                    "watch interrupted; it is tried again"
+                );
                 if is_refusal(&error) {
                     cache.refuse(&scope);
                 }

@@ -4,7 +4,6 @@
 //! Invariant: a controller for the leader does nothing in a process that does not lead; a reconcile
 //! that is under way when leadership ends is dropped where it waits.
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::cache::Key;
+use crate::errors::describe;
 use crate::queue::Queue;
 
 /// Longest time that a worker spends on one object; then it goes on with others, and this one is
@@ -25,7 +25,7 @@ pub trait Controller: Send + Sync + 'static {
     /// Whether only the leader reconciles; otherwise every replica does.
     const LEADER_ONLY: bool;
     /// Why a reconcile failed.
-    type Error: Display + Send;
+    type Error: Into<tower::BoxError> + Send;
 
     /// Reconciles one object in an epoch of leadership (0 without one). Answers after which time to
     /// look again without news; `None` when the object is gone.
@@ -73,7 +73,7 @@ pub async fn work<C: Controller>(
         let start = Instant::now();
         let outcome = tokio::select! {
             outcome = timeout(LONGEST, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
-                Ok(outcome) => outcome.map_err(|error| error.to_string()),
+                Ok(outcome) => outcome.map_err(|error| describe(&*error.into())),
                 Err(_) => Err(format!("not done after {} s", LONGEST.as_secs())),
             },
             () = deposed => Err("this replica does not lead any more".to_owned()),

@@ -3,6 +3,8 @@
 //! kube's own recorder folds events of one reason into a series and keeps the first text; here each
 //! member's joining is a line.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
@@ -12,6 +14,8 @@ use kube::api::{Api, ObjectMeta, PostParams};
 
 /// Longest text of an event that the API server takes.
 const LONGEST_NOTE: usize = 1000;
+/// Period in which [`Events::warn_once`] publishes a warning only once.
+const REPEAT_SECONDS: i64 = 600;
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,25 @@ impl Events {
 
     /// Writes one event about an object.
     pub async fn publish(&self, object: &ObjectReference, news: News) {
+        self.create(object, news, Timestamp::now().as_nanosecond())
+            .await;
+    }
+
+    /// Publishes a warning, unless any replica has recently published the same one.
+    pub async fn warn_once(&self, object: &ObjectReference, reason: &str, note: String) {
+        // Duplicates have the same name, so the API server drops them.
+        let mut hasher = DefaultHasher::new();
+        let period = Timestamp::now().as_second() / REPEAT_SECONDS;
+        (&object.uid, reason, &note, period).hash(&mut hasher);
+        let news = News {
+            is_warning: true,
+            reason: reason.to_owned(),
+            note,
+        };
+        self.create(object, news, hasher.finish().into()).await;
+    }
+
+    async fn create(&self, object: &ObjectReference, news: News, id: i128) {
         let now = Timestamp::now();
         let name = object.name.clone().unwrap_or_default();
         let namespace = object
@@ -47,7 +70,7 @@ impl Events {
             .unwrap_or_else(|| "default".to_owned());
         let event = Event {
             metadata: ObjectMeta {
-                name: Some(format!("{name}.{:x}", now.as_nanosecond())),
+                name: Some(format!("{name}.{id:x}")),
                 namespace: Some(namespace.clone()),
                 ..ObjectMeta::default()
             },
@@ -63,7 +86,11 @@ impl Events {
         };
         let api: Api<Event> = Api::namespaced(self.client.clone(), &namespace);
         if let Err(error) = api.create(&PostParams::default(), &event).await {
-            tracing::debug!(object = name, %error, "event not written");
+            tracing::debug!(
+                object = name,
+                error = crate::errors::describe(&error),
+                "event not written"
+            );
         }
     }
 }

@@ -9,6 +9,7 @@
 //! that showed this replica. So two never lead side by side for longer than that, whatever the
 //! network does; meanwhile agents refuse the older epoch once they have seen the newer one.
 
+use crate::errors::describe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -173,7 +174,7 @@ impl Leadership {
                         patience = (patience * 2).min(LONGEST_SILENCE);
                     }
                 }
-                Ok(Err(error)) => self.pause_unless_confirmed(confirmed, &error.to_string()),
+                Ok(Err(error)) => self.pause_unless_confirmed(confirmed, &describe(&error)),
                 Err(error) => self.pause_unless_confirmed(confirmed, &error),
             }
             sleep_until(began + PERIOD).await;
@@ -266,7 +267,7 @@ impl Leadership {
             let parameters = PostParams::default();
             let written = self.leases.replace(&self.name, &parameters, &lease);
             if let Err(error) = written.await {
-                tracing::warn!(%error, "leadership not given up");
+                tracing::warn!(error = describe(&error), "leadership not given up");
             }
         }
     }

@@ -8,7 +8,9 @@
 pub mod cache;
 pub mod controller;
 pub mod deadline;
+pub mod errors;
 pub mod events;
 pub mod item;
 pub mod leadership;
 pub mod queue;
+pub mod writes;

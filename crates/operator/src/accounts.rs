@@ -5,17 +5,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_api::{Account, Shared};
+use backlot_api::{Account, Database, Shared};
 use backlot_core::accounts::{self, Facts, Step};
+use backlot_core::health::Source;
 use backlot_core::ledger::Ledger;
+use backlot_core::plan::Write;
 use backlot_core::{names, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_standard::binding::Generate;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::agents::Agents;
@@ -23,6 +26,7 @@ use crate::apply::Writer;
 use crate::context::Operator;
 use crate::pki;
 use crate::reconcile::{Failure, until};
+use crate::status;
 
 /// Pause while the Accounts of a namespace are not known.
 const UNKNOWN: Duration = Duration::from_secs(10);
@@ -31,24 +35,64 @@ const UNKNOWN: Duration = Duration::from_secs(10);
 pub struct Accounts<A>(pub Arc<Operator<A>>);
 
 impl<A: Agents> Accounts<A> {
-    async fn tell(&self, key: &Key, step: &Step) -> Vec<kube::Result<Account>> {
-        let api: Api<Account> = Api::namespaced(self.0.client.clone(), &key.namespace);
-        let mut results = vec![];
-        for account in &step.finalizers {
+    /// Writes the Secrets of a step. Returns each failure with the name of its Secret.
+    async fn write_secrets(&self, database: &Database, step: &Step) -> Vec<(String, Failure)> {
+        let writer = Writer::new(self.0.client.clone(), self.0.platform());
+        let mut failures = vec![];
+        for write in &step.writes {
+            if let Err(error) = writer.write(database, write).await {
+                let secret = match write {
+                    Write::Create(binding) | Write::Apply(binding) => binding.name.clone(),
+                    _ => names::cluster_secret(&database.name_any()),
+                };
+                failures.push((secret, error.into()));
+            }
+        }
+        for copy in &step.copies {
+            if let Err(error) = writer.apply_elsewhere(copy).await {
+                failures.push((copy.name.clone(), error.into()));
+            }
+        }
+        failures
+    }
+
+    /// Writes the finalizers or the status of one Account, if the step changes them.
+    async fn write_account(&self, stored: &Account, step: &Step) -> kube::Result<()> {
+        let (client, key) = (&self.0.client, Key::of(stored));
+        let is_this = |it: &&Account| it.name_any() == key.name;
+        if let Some(account) = step.finalizers.iter().find(is_this) {
             let metadata = json!({"resourceVersion": account.resource_version(), "finalizers": account.finalizers()});
             let patch = Patch::Merge(json!({"metadata": metadata}));
-            results.push(
-                api.patch(&account.name_any(), &PatchParams::default(), &patch)
-                    .await,
-            );
+            let api: Api<Account> = Api::namespaced(client.clone(), &key.namespace);
+            api.patch(&key.name, &PatchParams::default(), &patch)
+                .await?;
         }
-        for account in &step.statuses {
-            results.push(
-                api.replace_status(&account.name_any(), &PostParams::default(), account)
-                    .await,
-            );
+        if let Some(decided) = step.statuses.iter().find(is_this) {
+            status::write_if_changed(client, stored, decided.clone()).await?;
         }
-        results
+        Ok(())
+    }
+
+    /// Updates one Account, and reports on it the failed writes of the Secrets that it depends on.
+    async fn update(
+        &self,
+        account: &Account,
+        step: &Step,
+        failures: &[(String, Failure)],
+    ) -> kube::Result<()> {
+        let name = account.name_any();
+        let written = self.write_account(account, step).await;
+        let mut outcome = WriteOutcome::of(&written);
+        for (secret, failure) in failures {
+            let is_affected = match secret.strip_suffix(names::ACCOUNT_ENDING) {
+                Some(owner) => owner == name,
+                None => step.changed_entries.is_empty() || step.changed_entries.contains(&name),
+            };
+            if is_affected {
+                outcome.merge(WriteOutcome::of_error(failure));
+            }
+        }
+        written.and(status::report(&self.0.client, account, Source::Main, &outcome).await)
     }
 }
 
@@ -95,29 +139,18 @@ impl<A: Agents> Controller for Accounts<A> {
             lent: &lent,
             password: &|| pki::password(Generate::default()),
         });
-        let (writer, mut failure) = (Writer::new(operator.client.clone()), None);
-        for (snapshot, write) in snapshot.iter().cycle().zip(&step.writes) {
-            failure = writer
-                .write(&snapshot.database, write)
-                .await
-                .err()
-                .map(Failure::from)
-                .or(failure);
+        let mut failures = match &snapshot {
+            Some(snapshot) => self.write_secrets(&snapshot.database, &step).await,
+            None => vec![],
+        };
+        let mut updated = Ok(());
+        for account in &accounts {
+            updated = updated.and(self.update(account, &step, &failures).await);
         }
-        for copy in &step.copies {
-            failure = writer
-                .apply_elsewhere(copy)
-                .await
-                .err()
-                .map(Failure::from)
-                .or(failure);
+        if let Some((_, failure)) = failures.pop() {
+            return Err(failure);
         }
-        let refused = self
-            .tell(key, &step)
-            .await
-            .into_iter()
-            .find_map(Result::err);
-        let failure = failure.or(refused.map(|error| Box::new(error).into()));
-        failure.map_or(Ok(step.due.map(until)), Err)
+        updated.map_err(Box::new)?;
+        Ok(step.due.map(until))
     }
 }

@@ -10,16 +10,18 @@ use backlot_api::database::DatabaseStatus;
 use backlot_api::operation::OperationStatus;
 use backlot_api::{Database, Operation};
 use backlot_core::acts::{self, Facts, Request};
+use backlot_core::health::Source;
 use backlot_core::snapshot::Snapshot;
 use backlot_core::validate;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use jiff::Timestamp;
-use kube::api::{Api, PostParams};
 
 use crate::agents::Agents;
 use crate::context::Operator;
 use crate::questions;
+use crate::status;
 
 /// Pause before an act that is not over is looked at again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -50,30 +52,24 @@ impl<A: Agents> Acts<A> {
 
     async fn record(
         &self,
-        key: &Key,
         operation: &Operation,
         status: OperationStatus,
     ) -> Result<(), Box<kube::Error>> {
         let mut decided = operation.clone();
         decided.status = Some(status);
-        let api: Api<Operation> = Api::namespaced(self.operator.client.clone(), &key.namespace);
-        api.replace_status(&key.name, &PostParams::default(), &decided)
-            .await?;
+        status::write(&self.operator.client, &decided).await?;
         Ok(())
     }
 
     /// Guarded by the Database's version, as every write of its status.
     async fn order(
         &self,
-        key: &Key,
         database: &Database,
         status: DatabaseStatus,
     ) -> Result<(), Box<kube::Error>> {
         let mut database = database.clone();
         database.status = Some(status);
-        let api: Api<Database> = Api::namespaced(self.operator.client.clone(), &key.namespace);
-        api.replace_status(&key.name, &PostParams::default(), &database)
-            .await?;
+        status::write(&self.operator.client, &database).await?;
         Ok(())
     }
 
@@ -93,6 +89,19 @@ impl<A: Agents> Controller for Acts<A> {
     type Error = Box<kube::Error>;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
+        let result = Box::pin(self.advance(key, epoch)).await;
+        let operation = self.operator.caches.operations.get(key);
+        if let Some(operation) = operation.filter(|it| it.spec.restore.is_none()) {
+            let outcome = WriteOutcome::of(&result);
+            status::report(&self.operator.client, &*operation, Source::Main, &outcome).await?;
+        }
+        result
+    }
+}
+
+impl<A: Agents> Acts<A> {
+    /// Takes the next step, and returns the time until the next reconcile.
+    async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let operator = &self.operator;
         let operation = operator.caches.operations.get(key);
         // Restores are the work of `protection`.
@@ -146,10 +155,10 @@ impl<A: Agents> Controller for Acts<A> {
             step = decide(Some(snapshot));
         }
         if operation.status.as_ref() != Some(&step.status) {
-            self.record(key, &operation, step.status).await?;
+            self.record(&operation, step.status).await?;
         }
         if let Some((snapshot, order)) = snapshot.as_ref().zip(step.order) {
-            self.order(&of, &snapshot.database, order).await?;
+            self.order(&snapshot.database, order).await?;
         }
         if let Some(snapshot) =
             snapshot.filter(|_| !step.requests.is_empty() || operation.spec.maintain.is_some())

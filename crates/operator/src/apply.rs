@@ -4,13 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::{Database, FIELD_MANAGER, labels};
+use backlot_api::{Database, FIELD_MANAGER, Shared, labels};
 use backlot_core::build::{self, Kind, Object, SecretOrder};
 use backlot_core::keyring::{Keyring, Order};
 use backlot_core::plan::{Activity, Succession, Target, Write, stuck};
+use backlot_core::platform::Platform;
 use backlot_core::snapshot::{annotation, belongs_to};
 use backlot_kubeio::cache::Key;
+use backlot_kubeio::errors::describe;
 use backlot_kubeio::item::Item;
+use backlot_kubeio::writes::WriteOutcome;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use k8s_openapi::api::core::v1::Secret;
@@ -27,7 +30,7 @@ use crate::pki::{self, PkiError};
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     /// The API server refused or did not answer.
-    #[error("{verb} {kind:?} {name}: {}", words(source))]
+    #[error("{verb} {} {name}: {}", kind.resource().kind, describe(source))]
     Api {
         /// What was tried.
         verb: &'static str,
@@ -60,6 +63,9 @@ pub enum ApplyError {
     /// cert-manager gives no certificate.
     #[error("spec.tls.issuerRef: {0}")]
     Issuer(String),
+    /// A request to the API of cert-manager failed.
+    #[error("spec.tls.issuerRef: {}", crate::cert_manager::explain(.0))]
+    IssuerApi(#[source] Box<kube::Error>),
     /// Keys could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -74,10 +80,8 @@ impl ApplyError {
         let reason = match self {
             Self::Stale { .. } => return None,
             Self::NameTaken { .. } => "NameTaken",
-            Self::Issuer(_) => "CertificateNotIssued",
-            Self::Api { source, .. } if matches!(&**source, kube::Error::Api(status) if status.code == 403) => {
-                "WriteRefused"
-            }
+            Self::Issuer(_) | Self::IssuerApi(_) => "CertificateNotIssued",
+            Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => "WriteRefused",
             Self::Api { .. } | Self::Pki(_) | Self::Object(_) => "WriteFailed",
         };
         Some(stuck(reason, self.to_string()))
@@ -100,12 +104,13 @@ impl ApplyError {
 #[derive(Clone)]
 pub struct Writer {
     client: Client,
+    platform: Shared<Platform>,
 }
 
 impl Writer {
     /// A writer.
-    pub fn new(client: Client) -> Self {
-        Self { client }
+    pub fn new(client: Client, platform: Shared<Platform>) -> Self {
+        Self { client, platform }
     }
 
     fn api<K>(&self, namespace: &str, kind: Kind) -> Api<K>
@@ -126,8 +131,8 @@ impl Writer {
         match write {
             Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
             Write::Keyring { target, order } => self.keyring(database, target, order).await,
-            Write::Succession(succession) => self.succeed(&key, succession).await,
-            Write::Create(object) => self.create(&key, object).await,
+            Write::Succession(succession) => self.succeed(database, succession).await,
+            Write::Create(object) => self.create(database, object).await,
             Write::Apply(object) => {
                 self.merge(&key, object.kind, &object.name, &object.body)
                     .await
@@ -164,7 +169,7 @@ impl Writer {
                 let request =
                     Request::new(self.client.clone(), database, issuer, (own, &order.terms));
                 let request = request.map_err(PkiError::from)?;
-                let Some(signed) = request.answer().await.map_err(ApplyError::Issuer)? else {
+                let Some(signed) = request.answer(&self.platform).await? else {
                     return Ok(());
                 };
                 (Some(request), Some(signed))
@@ -176,7 +181,7 @@ impl Writer {
         let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
         self.patch(&key, target, &patch).await?;
         if let Some(request) = request {
-            request.withdraw().await;
+            request.withdraw().await?;
         }
         Ok(())
     }
@@ -194,8 +199,15 @@ impl Writer {
             .await
     }
 
-    async fn create(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {
-        let body: DynamicObject = serde_json::from_value(object.body.clone())?;
+    async fn create(&self, database: &Database, object: &Object) -> Result<(), ApplyError> {
+        let key = &Key::of(database);
+        let mut body: DynamicObject = serde_json::from_value(object.body.clone())?;
+        // Pods receive their metadata with the other pod defaults.
+        if object.kind != Kind::Pod {
+            let kind = object.kind.resource().kind;
+            self.platform
+                .add_metadata(&mut body.metadata, &kind, Some(database));
+        }
         let parameters = PostParams {
             field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PostParams::default()
@@ -343,11 +355,7 @@ impl Writer {
         if order.is_new {
             let data = encode(pki::fill(order, &BTreeMap::new())?);
             let object = build::cluster_secret(&namespace, &order.labels, &order.name, &data);
-            let key = Key {
-                namespace,
-                name: database.name_any(),
-            };
-            return self.create(&key, &object).await;
+            return self.create(database, &object).await;
         }
         let (live, present) = self.secret(&namespace, &order.name).await?;
         let mut data = pki::fill(order, &present)?;
@@ -374,7 +382,12 @@ impl Writer {
     }
 
     /// Replaces the keys in the cluster's Secret, once a copy of it is seen to have them.
-    async fn succeed(&self, key: &Key, succession: &Succession) -> Result<(), ApplyError> {
+    async fn succeed(
+        &self,
+        database: &Database,
+        succession: &Succession,
+    ) -> Result<(), ApplyError> {
+        let key = &Key::of(database);
         let Succession {
             name,
             copy,
@@ -388,7 +401,7 @@ impl Writer {
         let mut renamed = live.clone();
         renamed.metadata.name = Some(copy.clone());
         if let Some(object) = build::restored_secret(&renamed) {
-            match self.create(key, &object).await {
+            match self.create(database, &object).await {
                 Ok(()) | Err(ApplyError::Stale { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -417,14 +430,6 @@ fn encode(entries: Entries) -> BTreeMap<String, String> {
     entries
         .map(|(key, value)| (key, BASE64.encode(value)))
         .collect()
-}
-
-/// What an error says to people: the API server's own message, not how it is stored.
-fn words(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        other => other.to_string(),
-    }
 }
 
 fn code(error: &kube::Error) -> Option<u16> {

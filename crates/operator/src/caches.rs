@@ -10,8 +10,9 @@ use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
     DatabaseQuota, Operation, VolumeSnapshot, labels,
 };
+use backlot_core::health::{Conditions as _, is_rejection};
 use backlot_core::snapshot::{belongs_to, label};
-use backlot_core::{accounts, class, names, origin, pods};
+use backlot_core::{accounts, class, names, origin, platform, pods};
 use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_same_but_version};
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
@@ -121,7 +122,7 @@ impl Default for Caches {
             snapshots_needed: Arc::default(),
             stores: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             namespaces: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            movers: Cache::new(Rules::whole(Grouping::Own).slimmed(|pod| pod.spec = None)),
+            movers: Cache::new(Rules::whole(Grouping::Own).slimmed(slim_pod_spec)),
         }
     }
 }
@@ -292,8 +293,9 @@ fn is_cluster_secret(databases: &Cache<Database>, secret: &Secret) -> bool {
 
 /// Drops annotations of others, e.g. the copy of the whole object that `kubectl apply` leaves.
 fn keep_own_annotations<K: Resource>(object: &mut K) {
+    let inherited = platform::last_inherited(object.meta()).annotations;
     if let Some(annotations) = object.meta_mut().annotations.as_mut() {
-        annotations.retain(|key, _| key.starts_with("backlot.dev/"));
+        annotations.retain(|key, _| key.starts_with("backlot.dev/") || inherited.contains_key(key));
     }
 }
 
@@ -318,7 +320,8 @@ fn label_account(account: &mut Account) {
 /// Whether a change of a Database is only in the texts that the operator writes into its status. Whether
 /// clients are let in hangs on the condition `Restored`.
 pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool {
-    if origin::told(before) != origin::told(after) {
+    let rejections = |it: &Database| it.conditions().iter().filter(|it| is_rejection(it)).count();
+    if origin::told(before) != origin::told(after) || rejections(before) != rejections(after) {
         return false;
     }
     let mut before = before.clone();
@@ -339,17 +342,23 @@ fn slim_pod(pod: &mut Pod) {
         // While it is resized its resources are read, too.
         return;
     }
-    pod.spec = pod.spec.take().map(|spec| PodSpec {
-        node_name: spec.node_name,
-        ..PodSpec::default()
-    });
+    slim_pod_spec(pod);
     pod.status = pod.status.take().map(|status| PodStatus {
         phase: status.phase,
         pod_ip: status.pod_ip,
+        pod_ips: status.pod_ips.filter(|all| all.len() > 1),
         conditions: status.conditions.map(slim_conditions),
         container_statuses: status.container_statuses.map(slim_containers),
         init_container_statuses: status.init_container_statuses.map(slim_containers),
         ..PodStatus::default()
+    });
+}
+
+fn slim_pod_spec(pod: &mut Pod) {
+    pod.spec = pod.spec.take().map(|spec| PodSpec {
+        node_name: spec.node_name,
+        image_pull_secrets: spec.image_pull_secrets,
+        ..PodSpec::default()
     });
 }
 
@@ -416,8 +425,10 @@ fn slim_secret(secret: &mut Secret) {
 fn slim_service(service: &mut Service) {
     let ours = service.annotations().get(labels::EXPOSED).cloned();
     let is_ours = |key: &str| ours.iter().flat_map(|it| it.split(',')).any(|it| it == key);
+    let inherited = platform::last_inherited(&service.metadata).annotations;
+    let is_inherited = |key: &str| key == labels::INHERITED || inherited.contains_key(key);
     if let Some(annotations) = &mut service.metadata.annotations {
-        annotations.retain(|key, _| key == labels::EXPOSED || is_ours(key));
+        annotations.retain(|key, _| key == labels::EXPOSED || is_ours(key) || is_inherited(key));
     }
     service.status.take_if(|_| ours.is_none());
     if let Some(spec) = service.spec.as_mut() {

@@ -6,6 +6,8 @@
 use backlot_api::database::IssuerRef;
 use backlot_api::{Database, labels};
 use backlot_core::keyring::{Pair, Signed, Terms};
+use backlot_core::platform::Platform;
+use backlot_kubeio::errors::describe;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::{SignedDuration, Timestamp};
@@ -17,6 +19,8 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::Pem;
+
+use crate::apply::ApplyError;
 
 /// So long an issuer may take before anybody is told.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
@@ -80,10 +84,10 @@ impl<'a> Request<'a> {
     }
 
     /// The certificate, once it is there; asks for it if nobody has. An error says what is wrong and what to do.
-    pub(crate) async fn answer(&self) -> Result<Option<Signed>, String> {
+    pub(crate) async fn answer(&self, platform: &Platform) -> Result<Option<Signed>, ApplyError> {
         let live = self.api.get_opt(&self.name).await.map_err(unusable)?;
         let Some(live) = live else {
-            return self.make().await.map(|()| None).map_err(unusable);
+            return self.make(platform).await.map(|()| None).map_err(unusable);
         };
         let (status, issuer, name) = (&live.data["status"], self.issuer, &self.name);
         let made = live.creation_timestamp();
@@ -107,27 +111,33 @@ impl<'a> Request<'a> {
             _ if age < PATIENCE => return Ok(None),
             _ => {
                 let why = words.unwrap_or("nobody has approved it, or cert-manager does not run");
-                return Err(format!(
+                return Err(ApplyError::Issuer(format!(
                     "{issuer} has not signed CertificateRequest {name}: {why}"
-                ));
+                )));
             }
         };
         if age > AGAIN {
-            self.withdraw().await;
+            self.withdraw().await?;
         }
-        Err(format!(
+        Err(ApplyError::Issuer(format!(
             "{issuer} gives no certificate: {why}. It is asked again within ten minutes, or when you delete CertificateRequest {name}"
-        ))
+        )))
     }
 
-    async fn make(&self) -> kube::Result<()> {
+    async fn make(&self, platform: &Platform) -> kube::Result<()> {
         let metadata = json!({
             "name": self.name,
             "labels": {labels::MANAGED_BY: labels::MANAGED_BY_VALUE, labels::DATABASE: self.database.name_any()},
             "ownerReferences": Vec::from_iter(self.database.owner_ref(&())),
         });
         let body = json!({"apiVersion": "cert-manager.io/v1", "kind": "CertificateRequest", "metadata": metadata, "spec": self.spec});
-        let body = serde_json::from_value(body).map_err(kube::Error::SerdeError)?;
+        let mut body: DynamicObject =
+            serde_json::from_value(body).map_err(kube::Error::SerdeError)?;
+        platform.add_metadata(
+            &mut body.metadata,
+            "CertificateRequest",
+            Some(self.database),
+        );
         self.api
             .create(&PostParams::default(), &body)
             .await
@@ -135,8 +145,11 @@ impl<'a> Request<'a> {
     }
 
     /// Removes it. One that stays harms nobody, and goes with the Database.
-    pub(crate) async fn withdraw(&self) {
-        drop(self.api.delete(&self.name, &DeleteParams::default()).await);
+    pub(crate) async fn withdraw(&self) -> Result<(), ApplyError> {
+        match self.api.delete(&self.name, &DeleteParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            deleted => deleted.map(drop).map_err(unusable),
+        }
     }
 
     fn read(&self, status: &Value) -> Result<Signed, String> {
@@ -196,7 +209,12 @@ fn ends(text: &str) -> Vec<Timestamp> {
         .collect()
 }
 
-fn unusable(error: kube::Error) -> String {
+fn unusable(error: kube::Error) -> ApplyError {
+    ApplyError::IssuerApi(Box::new(error))
+}
+
+/// The message for a failed request, with the likely remedy.
+pub(crate) fn explain(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if status.code == 404 => {
             "cert-manager is not installed".to_owned()
@@ -207,7 +225,7 @@ fn unusable(error: kube::Error) -> String {
                 status.message
             )
         }
-        other => format!("cert-manager cannot be asked: {other}"),
+        other => format!("CertificateRequest: {}", describe(other)),
     }
 }
 

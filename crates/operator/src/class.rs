@@ -9,9 +9,12 @@ use backlot_api::database_class::{ClassVersion, InspectedVersion};
 use backlot_api::labels::AGENT;
 use backlot_api::{DatabaseClass, DatabaseImage};
 use backlot_core::build::{self, SecretOrder};
+use backlot_core::health::{Conditions as _, Source};
+use backlot_core::platform::Platform;
 use backlot_core::{class, pods};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_standard::layout::names;
 use hyper::Method;
 use jiff::Timestamp;
@@ -28,6 +31,7 @@ use crate::caches::Caches;
 use crate::connection::{CallError, Identity, LONGEST_MANIFEST, Peer};
 use crate::context::LostImages;
 use crate::pki;
+use crate::status;
 
 /// Secret with the keys of inspections, in the operator's namespace.
 const IDENTITY: &str = "backlot-inspection";
@@ -64,6 +68,8 @@ pub struct Inspector {
     pub namespace: String,
     /// Image with the agent.
     pub agent_image: String,
+    /// Defaults for inspection pods.
+    pub platform: Platform,
 }
 
 #[derive(Deserialize)]
@@ -110,7 +116,10 @@ impl Controller for Classes {
         match self.caches.classes.get(key) {
             Some(class) => {
                 let lost = self.lost_images(&key.name);
-                reconcile(&self.inspector, &class, &lost).await
+                let result = reconcile(&self.inspector, &class, &lost).await;
+                let outcome = WriteOutcome::of(&result);
+                status::report(&self.inspector.client, &*class, Source::Main, &outcome).await?;
+                result
             }
             None => Ok(None),
         }
@@ -130,9 +139,8 @@ pub async fn reconcile(
         .map(|status| status.versions.clone())
         .unwrap_or_default();
     let observed = class
-        .status
-        .as_ref()
-        .and_then(|status| status.observed_generation);
+        .find_condition("Ready")
+        .and_then(|ready| ready.observed_generation);
     if observed != class.metadata.generation {
         // An edited class is the moment to try refused images again.
         versions.retain(|version| version.error.is_none());
@@ -177,14 +185,11 @@ pub async fn reconcile(
     let status = class::class_status(&class, versions, &pending, Timestamp::now());
     let api: Api<DatabaseClass> = Api::all(inspector.client.clone());
     let live = api.get(&class.name_any()).await?;
-    if live.status.as_ref() != Some(&status) {
-        let changed = DatabaseClass {
-            status: Some(status),
-            ..live
-        };
-        api.replace_status(&class.name_any(), &PostParams::default(), &changed)
-            .await?;
-    }
+    let decided = DatabaseClass {
+        status: Some(status),
+        ..live.clone()
+    };
+    status::write_if_changed(&inspector.client, &live, decided).await?;
     Ok(again)
 }
 
@@ -224,10 +229,10 @@ async fn inspect(
     version: &ClassVersion,
 ) -> Result<Outcome, ClassError> {
     let name = pod_name(class, version);
+    let pull = &class.spec.image_pull_secrets;
     let pods: Api<Pod> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
     let Some(pod) = pods.get_opt(&name).await? else {
         identity(inspector).await?;
-        let pull = &class.spec.image_pull_secrets;
         let object = build::inspection_pod(
             &name,
             &inspector.namespace,
@@ -235,6 +240,7 @@ async fn inspect(
             IDENTITY,
             pull,
             &inspector.agent_image,
+            &inspector.platform,
         );
         let pod: Pod = serde_json::from_value(object.body)?;
         match pods.create(&PostParams::default(), &pod).await {
@@ -245,7 +251,7 @@ async fn inspect(
     };
     let status = pod.status.clone().unwrap_or_default();
     let phase = status.phase.clone().unwrap_or_default();
-    if !has_agent(&pod, &inspector.agent_image) {
+    if !has_agent(&pod, &inspector.agent_image) || !inspector.platform.is_applied_to(&pod, pull) {
         remove(&pods, &pod).await?;
         return Ok(pending(version, "it is being inspected", SOON));
     }
@@ -389,7 +395,13 @@ async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
         passwords: BTreeMap::new(),
     };
     let entries = || pki::fill(&order, &BTreeMap::new());
-    let secret = crate::own_secrets::get_or_make::<ClassError>(secrets, IDENTITY, entries).await?;
+    let secret = crate::own_secrets::get_or_make::<ClassError>(
+        secrets,
+        IDENTITY,
+        &inspector.platform,
+        entries,
+    )
+    .await?;
     Identity::of(&secret).map_err(ClassError::Identity)
 }
 

@@ -6,20 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::DatabaseObject;
-use backlot_api::database_object::DatabaseObjectStatus;
 use backlot_core::declared::{Facts, Step};
+use backlot_core::health::Source;
 use backlot_core::validate;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_standard::objects::ObjectAct;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use crate::agents::Agents;
 use crate::context::Operator;
 use crate::questions;
+use crate::status;
 
 /// Pause while an answer is on its way, or the Database is not known yet.
 const SOON: Duration = Duration::from_secs(1);
@@ -31,27 +33,24 @@ const DRIFT: Duration = Duration::from_mins(2);
 /// The controller of objects that people declare.
 pub struct Declared<A>(pub Arc<Operator<A>>);
 
-/// Guarded by the resource's version, also where nothing changes.
-async fn tell(
-    api: &Api<DatabaseObject>,
-    object: &DatabaseObject,
-    status: Option<DatabaseObjectStatus>,
-) -> kube::Result<()> {
-    let object = DatabaseObject {
-        status,
-        ..object.clone()
-    };
-    api.replace_status(&object.name_any(), &PostParams::default(), &object)
-        .await
-        .map(drop)
-}
-
 impl<A: Agents> Controller for Declared<A> {
     const NAME: &'static str = "databaseobject";
     const LEADER_ONLY: bool = true;
     type Error = Box<kube::Error>;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
+        let result = Box::pin(self.advance(key, epoch)).await;
+        if let Some(object) = self.0.caches.declared.get(key) {
+            let outcome = WriteOutcome::of(&result);
+            status::report(&self.0.client, &*object, Source::Main, &outcome).await?;
+        }
+        result
+    }
+}
+
+impl<A: Agents> Declared<A> {
+    /// Takes the next step, and returns the time until the next reconcile.
+    async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let (operator, caches) = (&self.0, &self.0.caches);
         let Some(object) = caches.declared.get(key) else {
             return Ok(None);
@@ -79,11 +78,12 @@ impl<A: Agents> Controller for Declared<A> {
             wanted: wanted.as_ref(),
             others: &others,
         };
-        let api = Api::namespaced(operator.client.clone(), &key.namespace);
+        let api = Api::<DatabaseObject>::namespaced(operator.client.clone(), &key.namespace);
         let mut step = facts.step();
         if let (Step::Ask(question), Some(snapshot)) = (&step, &snapshot) {
             if question.act == ObjectAct::Drop {
-                tell(&api, &object, object.status.clone()).await?;
+                // Fails if the object has changed since it was read.
+                status::write(&operator.client, &*object).await?;
                 tracing::info!(database = %of, kind = object.spec.kind, name = object.engine_name(), "drop");
             }
             if let Some(answer) =
@@ -106,11 +106,11 @@ impl<A: Agents> Controller for Declared<A> {
             Step::Tell(status) => {
                 let rests = status
                     .conditions
-                    .iter()
-                    .any(|it| it.status == "True" || it.reason == "Drifted");
-                if object.status.as_ref() != Some(&status) {
-                    tell(&api, &object, Some(status)).await?;
-                }
+                    .first()
+                    .is_some_and(|it| it.status == "True" || it.reason == "Drifted");
+                let mut decided = DatabaseObject::clone(&object);
+                decided.status = Some(status);
+                status::write_if_changed(&operator.client, &*object, decided).await?;
                 Some(if rests { DRIFT } else { AGAIN })
             }
         })

@@ -32,14 +32,17 @@ mod cert_manager;
 mod events;
 mod memory;
 mod monitor;
+mod mover_keys;
 mod operations;
 mod own_secrets;
+mod protection_outcomes;
 mod questions;
 mod queues;
 mod quota;
 mod record;
 mod reservations;
 mod run;
+mod status;
 mod views;
 mod watch;
 

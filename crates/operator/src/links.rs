@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use backlot_api::labels::UNLINK;
 use backlot_api::link::LinkHalf;
+use backlot_core::health::Source;
 use backlot_core::link::hub::new_half;
 use backlot_core::link::site::{self, End, Facts, Step};
 use backlot_core::link_record::LinkRecord;
 use backlot_core::{names, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -22,6 +24,7 @@ use serde_json::json;
 
 use crate::agents::Agents;
 use crate::context::Operator;
+use crate::status;
 
 /// Pause between two looks at a link of which nobody tells news.
 const AGAIN: Option<Duration> = Some(Duration::from_secs(15));
@@ -35,6 +38,23 @@ impl<A: Agents> Controller for Links<A> {
     type Error = kube::Error;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> kube::Result<Option<Duration>> {
+        let result = Box::pin(self.advance(key, epoch)).await;
+        let (client, caches) = (&self.0.client, &self.0.caches);
+        let mut outcome = WriteOutcome::of(&result);
+        if let Some(half) = caches.link_halves.get(key) {
+            status::report(client, &*half, Source::Main, &std::mem::take(&mut outcome)).await?;
+        }
+        // The Database reports a LinkHalf that cannot be created.
+        if let Some(database) = caches.databases.get(key) {
+            status::report(client, &*database, Source::Link, &outcome).await?;
+        }
+        result
+    }
+}
+
+impl<A: Agents> Links<A> {
+    /// Takes the next step, and returns the time until the next reconcile.
+    async fn advance(&self, key: &Key, epoch: u64) -> kube::Result<Option<Duration>> {
         let (operator, caches) = (&self.0, &self.0.caches);
         let name = names::cluster_secret(&key.name);
         // Asked before they are read: a grant that is not listed yet would look withdrawn.
@@ -87,11 +107,9 @@ impl<A: Agents> Controller for Links<A> {
                     status: Some(*status),
                     ..LinkHalf::clone(&half)
                 };
-                caches.link_halves.advance(
-                    &half,
-                    api.replace_status(&key.name, &PostParams::default(), &told)
-                        .await?,
-                );
+                caches
+                    .link_halves
+                    .advance(&half, status::write(&operator.client, &told).await?);
             }
             // Volumes that were retained must hear of the end when they are taken back.
             Step::Remove if end.is_some() || !is_linked || is_given_up => {

@@ -1,5 +1,6 @@
 //! `backlot-operator`: parse arguments, set up logs, run.
 
+use backlot_kubeio::errors::describe;
 use backlot_operator::settings::Settings;
 use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -18,7 +19,9 @@ async fn main() -> anyhow::Result<()> {
     if let Err(error) = raise_open_files() {
         tracing::warn!(%error, "the limit of open files stays as it is; each member needs one");
     }
-    backlot_operator::run(settings).await
+    backlot_operator::run(settings)
+        .await
+        .map_err(|error| anyhow::anyhow!(describe(&*error)))
 }
 
 /// Each member is a connection, and many container engines start with a soft limit of 1,024 open files.

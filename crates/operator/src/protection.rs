@@ -1,23 +1,22 @@
 //! Carries out what `backlot_core::protection` decides: [`Protection`] for each Database, [`Stores`] for all stores.
-//!
-//! Invariant: the password of a store stays here; a mover gets those of the repositories that it works on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use backlot_api::backup_store::PASSWORD;
-use backlot_api::job::{self, Job, Keyring, Task};
+use anyhow::{Context as _, Result};
+use backlot_api::job::{self, Job};
 use backlot_api::{BackupStore, Database, Operation, Shared, labels};
+use backlot_core::health::Source;
 use backlot_core::protection::mover::{Mover, Work};
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts, archiver, probes};
-use backlot_core::snapshot::belongs_to;
 use backlot_core::{names, origin, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::errors::describe;
+use backlot_kubeio::writes::WriteOutcome;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::{ByteString, NamespaceResourceScope};
@@ -29,12 +28,12 @@ use serde::de::DeserializeOwned;
 use crate::agents::Agents;
 use crate::caches::Caches;
 use crate::context::Operator;
-use crate::pki;
+use crate::mover_keys::keyring;
+use crate::protection_outcomes::FailedActs;
+use crate::status;
 
 /// Pause while caches fill, and between two looks at all archivers; those ask nobody.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Fewest bytes of a store's password.
-const SHORTEST_PASSWORD: usize = 16;
 
 /// The controller of each Database's backups; its keys are those of Databases.
 pub struct Protection<A> {
@@ -164,9 +163,9 @@ impl<A: Agents> Protection<A> {
 impl<A: Agents> Controller for Protection<A> {
     const NAME: &'static str = "protection";
     const LEADER_ONLY: bool = true;
-    type Error = String;
+    type Error = anyhow::Error;
 
-    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, String> {
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>> {
         let (operator, caches) = (&self.operator, &self.operator.caches);
         if !caches.know_backups(&key.namespace, &operator.facts(epoch).namespace) {
             return Ok(Some(PAUSE));
@@ -185,26 +184,40 @@ impl<A: Agents> Controller for Protection<A> {
         if step.needs_volume_snapshots {
             caches.snapshots_needed.notify_one();
         }
-        let mut trouble = None;
+        let (mut trouble, mut failed) = (None, FailedActs::default());
         for act in &step.acts {
-            match (carry_out(operator, act).await, act) {
-                (Ok(()), _) => {}
-                (Err(error), Act::Start(_)) => trouble = Some(format!("{error:#}")),
-                // Backups in the store go on.
-                (Err(error), Act::Snapshot(_) | Act::Approve(..) | Act::Release(_)) => {
-                    tracing::warn!(
-                        error = format!("{error:#}"),
-                        "volume snapshot not as wanted"
-                    );
-                }
-                (Err(error), _) => return Err(format!("{error:#}")),
+            let Err(error) = carry_out(operator, act).await else {
+                continue;
+            };
+            failed.add(act, &error);
+            if ends_step(act, &error) {
+                failed.report(operator, key, false).await?;
+                return Err(error);
+            }
+            let error = describe(&*error);
+            tracing::warn!(database = %key, error, "write for backups failed");
+            if matches!(act, Act::Start(_)) {
+                trouble = Some(error);
             }
         }
         match trouble {
             Some(trouble) => self.troubles().insert(key.clone(), trouble),
             None => self.troubles().remove(key),
         };
+        failed.report(operator, key, true).await?;
         Ok(step.again)
+    }
+}
+
+/// Whether the acts after a failed one are skipped. A result must be recorded before its mover is
+/// deleted, but a rejected cleanup or verification must not block backups.
+fn ends_step(act: &Act, error: &anyhow::Error) -> bool {
+    match act {
+        Act::Tell(_) | Act::Record(_) | Act::Answer(_) | Act::Judge(_) => true,
+        Act::Start(_) | Act::Snapshot(_) | Act::Approve(..) | Act::Release(_) => false,
+        Act::Order(_) | Act::Drop(_) | Act::Try(_) | Act::Discard(_) | Act::Stop(_) => {
+            !WriteOutcome::of_error(&**error).is_rejected()
+        }
     }
 }
 
@@ -230,16 +243,21 @@ impl<A> Stores<A> {
             let name = names::probe(&store.name_any());
             let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
             let trouble = before.get(&name).map(String::as_str);
+            let mut outcome = WriteOutcome::default();
             for act in probes::acts(&store, pod.as_deref(), trouble, Timestamp::now()) {
-                match (carry_out(&self.operator, &act).await, act) {
-                    (Ok(()), _) => {}
-                    (Err(error), Act::Start(_)) => {
-                        drop(troubles.insert(name.clone(), format!("{error:#}")));
-                    }
-                    (Err(error), _) => {
-                        tracing::warn!(error = format!("{error:#}"), "store not probed");
-                    }
+                let Err(error) = carry_out(&self.operator, &act).await else {
+                    continue;
+                };
+                outcome.merge(WriteOutcome::of_error(&*error));
+                if matches!(act, Act::Start(_)) {
+                    troubles.insert(name.clone(), describe(&*error));
+                } else {
+                    tracing::warn!(error = describe(&*error), "store not probed");
                 }
+            }
+            let reported = status::report(&self.operator.client, &*store, Source::Main, &outcome);
+            if let Err(error) = reported.await {
+                tracing::info!(error = describe(&error), "store status not written");
             }
         }
     }
@@ -248,13 +266,16 @@ impl<A> Stores<A> {
 impl<A: Agents> Controller for Stores<A> {
     const NAME: &'static str = "store";
     const LEADER_ONLY: bool = true;
-    type Error = std::convert::Infallible;
+    type Error = kube::Error;
 
     async fn reconcile(&self, _: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
         let (caches, facts) = (&self.operator.caches, self.operator.facts(epoch));
         let mut pods = shared(caches.movers.all());
         pods.retain(|pod| names::moved(&pod.name_any()).is_none());
         if pods.is_empty() && caches.stores.keys().is_empty() {
+            FailedActs::default()
+                .report_archivers(&self.operator)
+                .await?;
             return Ok(None);
         }
         self.probe(&mut pods).await;
@@ -290,12 +311,15 @@ impl<A: Agents> Controller for Stores<A> {
                 caches.with_offers(&namespace, |offers| archiver::wanted(&own, offers, &facts));
             wanted.extend(archivers.into_iter().flatten());
         }
+        let mut failed = FailedActs::default();
         for act in archiver::acts(wanted, &pods) {
             // One that fails holds up no other; its Databases say that their log is behind.
             if let Err(error) = carry_out(&self.operator, &act).await {
-                tracing::warn!(error = format!("{error:#}"), "archiver not as wanted");
+                tracing::warn!(error = describe(&*error), "archiver not as wanted");
+                failed.add(&act, &error);
             }
         }
+        failed.report_archivers(&self.operator).await?;
         Ok(Some(PAUSE))
     }
 }
@@ -320,19 +344,20 @@ impl<K> Object for K where
 }
 
 async fn carry_out<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
+    let client = &operator.client;
     match act {
-        Act::Tell(database) => tell(operator, &**database).await,
-        Act::Record(backup) => tell(operator, &**backup).await,
-        Act::Answer(operation) => tell(operator, &**operation).await,
-        Act::Judge(store) => {
-            let stores = Api::<BackupStore>::all(operator.client.clone());
-            let (name, params) = (store.name_any(), PostParams::default());
-            Ok(stores
-                .replace_status(&name, &params, &**store)
-                .await
-                .map(drop)?)
+        Act::Tell(database) => Ok(status::write(client, &**database).await.map(drop)?),
+        Act::Record(backup) => Ok(status::write(client, &**backup).await.map(drop)?),
+        Act::Answer(operation) => Ok(status::write(client, &**operation).await.map(drop)?),
+        Act::Judge(store) => Ok(status::write(client, &**store).await.map(drop)?),
+        Act::Snapshot(snapshot) => {
+            create_for(
+                operator,
+                &**snapshot,
+                snapshot.labels().get(labels::DATABASE),
+            )
+            .await
         }
-        Act::Snapshot(snapshot) => create(operator, &**snapshot).await.map(drop),
         Act::Approve(snapshot, time) => {
             let patch = serde_json::json!({"metadata": {"uid": snapshot.uid(), "annotations": {labels::CUT_BY: time}}});
             let (api, name) = (api(operator, &**snapshot), snapshot.name_any());
@@ -342,8 +367,10 @@ async fn carry_out<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
                 .map(drop)?)
         }
         Act::Release(snapshot) => delete(operator, &**snapshot).await,
-        Act::Order(backup) => create(operator, &**backup).await.map(drop),
-        Act::Try(trial) => create(operator, &**trial).await.map(drop),
+        Act::Order(backup) => create_for(operator, &**backup, Some(&backup.spec.database)).await,
+        Act::Try(trial) => {
+            create_for(operator, &**trial, trial.labels().get(labels::VERIFIES)).await
+        }
         Act::Drop(backup) => delete(operator, &**backup).await,
         Act::Discard(trial) => delete(operator, &**trial).await,
         Act::Stop(pod) => delete(operator, &**pod).await,
@@ -358,11 +385,9 @@ fn api<A, K: Object>(operator: &Operator<A>, object: &K) -> Api<K> {
     )
 }
 
-async fn tell<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> {
-    let (api, name) = (api(operator, object), object.name_any());
-    api.replace_status(&name, &PostParams::default(), object)
-        .await?;
-    Ok(())
+/// Names a write in an error message.
+fn action<K: Object>(verb: &str, object: &K) -> String {
+    format!("{verb} {} {}", K::kind(&()), Key::of(object))
 }
 
 /// Answers the object, unless there was one of its name already.
@@ -372,8 +397,19 @@ async fn create<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<Opti
         .await
     {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
-        made => Ok(Some(made?)),
+        made => made.map(Some).with_context(|| action("create", object)),
     }
+}
+
+/// Creates an object with the metadata that it inherits from the installation and the named Database.
+async fn create_for<A, K: Object>(
+    operator: &Operator<A>,
+    object: &K,
+    database: Option<&String>,
+) -> Result<()> {
+    create(operator, &operator.with_metadata(object, database))
+        .await
+        .map(drop)
 }
 
 async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> {
@@ -387,7 +423,7 @@ async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> 
         .await
     {
         Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
-        done => Ok(done.map(drop)?),
+        done => done.map(drop).with_context(|| action("delete", object)),
     }
 }
 
@@ -414,10 +450,12 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         &facts,
     ))?;
     let pod = match operator.caches.movers.get(&Key::of(&pod)) {
+        // The pod is still pending, possibly because of the previous defaults.
+        Some(known) if !facts.platform.is_applied_to(&known, &[]) => {
+            return delete(operator, &*known).await;
+        }
         Some(known) => Some(Pod::clone(&known)),
-        None => create(operator, &pod)
-            .await
-            .context("the mover's pod is refused")?,
+        None => create(operator, &pod).await?,
     };
     let Some(pod) = pod.filter(|pod| pod.labels().get(labels::JOB) == Some(&mover.job)) else {
         return Ok(());
@@ -434,43 +472,5 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         labels::MANAGED_BY_VALUE.to_owned(),
     );
     secret.owner_references_mut().extend(pod.owner_ref(&()));
-    create(operator, &secret)
-        .await
-        .map(drop)
-        .context("the mover's Secret is refused")
-}
-
-async fn keyring<A>(
-    operator: &Operator<A>,
-    mover: &Mover,
-    task: &Task,
-    namespace: &str,
-) -> Result<Keyring> {
-    let (store, name) = (mover.store.name_any(), &mover.store.spec.secret);
-    let secrets: Api<Secret> = Api::namespaced(operator.client.clone(), namespace);
-    let entries = secrets.get_opt(name).await?.and_then(|secret| secret.data);
-    let password = entries
-        .and_then(|mut entries| entries.remove(PASSWORD))
-        .unwrap_or_default();
-    let password = password.0.trim_ascii();
-    ensure!(
-        password.len() >= SHORTEST_PASSWORD,
-        "BackupStore {store} needs a Secret {name} in namespace {namespace}, with a `{PASSWORD}` of at least \
-         {SHORTEST_PASSWORD} characters"
-    );
-    let mut keys = Keyring::new();
-    // One that has lost its Secret is without keys, and holds up no other.
-    for cluster in task.clusters() {
-        let key = Key {
-            namespace: mover.namespace.clone(),
-            name: cluster.name.clone(),
-        };
-        let mut secrets = operator.caches.secrets.group(&key).into_iter();
-        let own = secrets.find(|it| {
-            it.name_any() == names::cluster_secret(&cluster.name) && belongs_to(&**it, &cluster.uid)
-        });
-        let made = own.and_then(|secret| pki::mover_keys(&secret, cluster, password).ok());
-        keys.extend(made.map(|made| (cluster.uid.clone(), made)));
-    }
-    Ok(keys)
+    create_for(operator, &secret, None).await
 }

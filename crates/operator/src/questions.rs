@@ -10,6 +10,7 @@ use backlot_core::snapshot::{Observed, Question, Snapshot};
 use backlot_core::validate::Validation;
 use backlot_core::{homes, reconcile};
 use backlot_kubeio::cache::Key;
+use backlot_kubeio::errors::describe;
 use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
 use backlot_standard::request::Reason;
 use backlot_standard::verb::Verb;
@@ -104,7 +105,7 @@ pub(crate) async fn ask<A: Agents>(
             let answer = match claims.get_metadata_opt(name).await {
                 Ok(Some(_)) => Observed::Known(()),
                 Ok(None) => Observed::Absent,
-                Err(error) => Observed::Unknown(error.to_string()),
+                Err(error) => Observed::Unknown(describe(&error)),
             };
             snapshot.answers.claims.insert(name.clone(), answer);
         }
@@ -116,7 +117,7 @@ pub(crate) async fn ask<A: Agents>(
                 }
                 Ok(false) if is_given_up(operator, key, volume, patience) => Observed::Absent,
                 Ok(false) => Observed::Known(()),
-                Err(error) => Observed::Unknown(error.to_string()),
+                Err(error) => Observed::Unknown(describe(&error)),
             };
             snapshot.answers.homes.insert(volume.clone(), answer);
         }
@@ -124,7 +125,7 @@ pub(crate) async fn ask<A: Agents>(
             let answer = match is_reached(&operator.client, volume, selector).await {
                 Ok(true) => Observed::Known(()),
                 Ok(false) => Observed::Absent,
-                Err(error) => Observed::Unknown(error.to_string()),
+                Err(error) => Observed::Unknown(describe(&error)),
             };
             snapshot.answers.reaches.insert(volume.clone(), answer);
         }
@@ -147,12 +148,12 @@ async fn try_pod(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     };
     let pod: DynamicObject = match serde_json::from_str(body) {
         Ok(pod) => pod,
-        Err(error) => return Observed::Unknown(error.to_string()),
+        Err(error) => return Observed::Unknown(describe(&error)),
     };
     let status = match pods.create(&parameters, &pod).await {
         Ok(_) => return Observed::Known(()),
         Err(kube::Error::Api(status)) => status,
-        Err(error) => return Observed::Unknown(error.to_string()),
+        Err(error) => return Observed::Unknown(describe(&error)),
     };
     let (code, why) = (status.code, &status.message);
     // The latter is said of admission hooks that would have to be asked in earnest.
@@ -180,7 +181,7 @@ async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
             let zone = node.labels().get(label);
             Observed::Known(zone.cloned().unwrap_or_default())
         }),
-        Err(error) => Observed::Unknown(error.to_string()),
+        Err(error) => Observed::Unknown(describe(&error)),
     }
 }
 

@@ -88,7 +88,7 @@ fn rank(database: Option<&Database>) -> Rank {
     let is_founded = groups.iter().any(|group| group.founded);
     let mut members = groups.iter().flat_map(|group| &group.members);
     let serves = is_founded && members.all(|member| member.state == MemberState::Joined);
-    let is_edited = judged.is_some() && judged != database.metadata.generation;
+    let is_edited = judged.is_some_and(|it| it >= 0) && judged != database.metadata.generation;
     if is_edited {
         Rank::Urgent
     } else if serves {

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::Database;
-use backlot_core::plan::{Activity, ActivityKind, Plan, Write};
+use backlot_core::health::{self, Source};
+use backlot_core::plan::{Activity, ActivityKind, Plan, Write, working};
 use backlot_core::snapshot::Snapshot;
 use backlot_core::{status, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use tokio::time::Instant;
@@ -23,6 +25,7 @@ use crate::apply::{ApplyError, Writer};
 use crate::context::Operator;
 use crate::pki::PkiError;
 use crate::record::{Recorded, can_wait, record};
+use crate::status::report;
 use crate::{events, operations, questions, views};
 
 /// Steps that one reconcile may record at once.
@@ -99,7 +102,11 @@ pub async fn reconcile<A: Agents>(
         && is_ready(&snapshot.database)
         && !waits;
     // Writes status.
-    let recorded = record(&operator.client, &stored, &snapshot.database, plan).await?;
+    let recorded = record(&operator.client, &stored, &snapshot.database, plan).await;
+    if recorded.is_err() {
+        report_outcome(operator, &stored, &WriteOutcome::of(&recorded)).await?;
+    }
+    let recorded = recorded?;
     if recorded.database().resource_version() != stored.resource_version() {
         operator.memory(key, |memory| memory.told = Some(Instant::now()));
         if is_final {
@@ -109,12 +116,21 @@ pub async fn reconcile<A: Agents>(
     }
     events::tell(operator, key, &stored, &recorded).await;
     // Writes objects, gives views, asks for operations.
-    let written = Box::pin(write(operator, key, &recorded)).await;
+    let (outcome, written) = Box::pin(write(operator, key, &recorded)).await;
     let again = tell_members(operator, key, &snapshot, &recorded).await?;
+    report_outcome(operator, recorded.database(), &outcome).await?;
     written?;
     let rest = if is_settled { settled(key) } else { UNSETTLED };
     let rest = recorded.plan().due.map_or(rest, |due| rest.min(until(due)));
     Ok(again.or(Some(rest)))
+}
+
+async fn report_outcome<A>(
+    operator: &Operator<A>,
+    database: &Database,
+    outcome: &WriteOutcome,
+) -> Result<(), Box<kube::Error>> {
+    Ok(report(&operator.client, database, Source::Main, outcome).await?)
 }
 
 /// The time until a moment; an hour at most, since the clock may be set meanwhile.
@@ -198,8 +214,20 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
         plan.activities.extend(activity);
         plan.activities.extend(memory.trouble.clone());
     });
+    // Status is written first, and must not report an edit as applied before its writes succeed.
+    let observed = before.observed_generation;
+    let is_edited = observed > Some(0) && observed != snapshot.database.metadata.generation;
+    let is_working = plan
+        .activities
+        .iter()
+        .any(|it| it.kind == ActivityKind::Working);
+    if is_edited && !is_working && !plan.writes.is_empty() && !snapshot.database.spec.stopped {
+        plan.activities
+            .push(working("Applying", "Kubernetes objects are being updated"));
+    }
     let status = status::status(snapshot, &validation, &plan);
     snapshot.database.status = Some(status);
+    health::update(&mut snapshot.database, snapshot.now);
     Decision { plan, is_final }
 }
 
@@ -208,9 +236,10 @@ async fn write<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     recorded: &Recorded,
-) -> Result<(), ApplyError> {
-    let writer = Writer::new(operator.client.clone());
+) -> (WriteOutcome, Result<(), ApplyError>) {
+    let writer = Writer::new(operator.client.clone(), operator.platform());
     let mut first_error = None;
+    let mut outcome = WriteOutcome::default();
     for write in &recorded.plan().writes {
         let new = match write {
             Write::Create(object) => Some(object),
@@ -223,9 +252,10 @@ async fn write<A: Agents>(
         if let (Some(object), Ok(())) = (new, &result) {
             operator.memory(key, |memory| memory.made.note(object));
         }
+        outcome.merge(WriteOutcome::of(&result));
         if let Err(error) = result {
             if error.is_terminating() {
-                return Ok(());
+                return (outcome, Ok(()));
             }
             tracing::warn!(database = %key, %error, "write not done");
             first_error.get_or_insert(error);
@@ -233,7 +263,7 @@ async fn write<A: Agents>(
     }
     let trouble = first_error.as_ref().and_then(ApplyError::trouble);
     operator.memory(key, |memory| memory.trouble = trouble);
-    first_error.map_or(Ok(()), Err)
+    (outcome, first_error.map_or(Ok(()), Err))
 }
 
 /// Gives members the view that they lack, then asks for the plan's operations. Answers when to look

@@ -6,18 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_core::class::Recorded;
+use backlot_core::health::{Conditions as _, Source};
 use backlot_core::{routes, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_standard::manifest::Leadership;
 
 use crate::agents::Agents;
 use crate::apply::ApplyError;
 use crate::apply::Writer;
 use crate::context::Operator;
+use crate::reconcile::Failure;
+use crate::status;
 
 /// Pause before routes are looked at again without news, to find drift that no watch told.
 const AGAIN: Duration = Duration::from_mins(10);
+
+/// Pause while a reported rejection cannot be checked yet.
+const SOON: Duration = Duration::from_secs(5);
 
 /// The controller of routes.
 pub struct Routes<A>(pub Arc<Operator<A>>);
@@ -25,10 +32,28 @@ pub struct Routes<A>(pub Arc<Operator<A>>);
 impl<A: Agents> Controller for Routes<A> {
     const NAME: &'static str = "routes";
     const LEADER_ONLY: bool = false;
-    type Error = ApplyError;
+    type Error = Failure;
 
-    async fn reconcile(&self, key: &Key, _: u64) -> Result<Option<Duration>, ApplyError> {
-        reconcile(&self.0, key).await
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Failure> {
+        let operator = &self.0;
+        let result = reconcile(operator, key).await;
+        // Only the leader writes status. Before members have reported, success proves nothing.
+        if epoch > 0
+            && let Some(database) = operator.caches.databases.get(key)
+        {
+            if result.is_err() || operator.agents.is_acquainted(key) {
+                let outcome = WriteOutcome::of(&result);
+                status::report(&operator.client, &*database, Source::Routes, &outcome)
+                    .await
+                    .map_err(Box::new)?;
+            } else if database
+                .find_condition(Source::Routes.condition_type())
+                .is_some()
+            {
+                return Ok(Some(SOON));
+            }
+        }
+        Ok(result?)
     }
 }
 
@@ -65,14 +90,16 @@ pub async fn reconcile<A: Agents>(
     if snapshot.objects.services.is_empty() {
         return Ok(Some(AGAIN));
     }
-    let writer = Writer::new(operator.client.clone());
+    let writer = Writer::new(operator.client.clone(), operator.platform());
+    let mut result = Ok(Some(AGAIN));
     for write in routes::routes(&snapshot, &wanted) {
         match writer.write(&snapshot.database, &write).await {
             // Another replica was quicker; its write comes back as news.
             Err(ApplyError::Stale { .. }) | Ok(()) => {}
             Err(error) if error.is_terminating() => return Ok(None),
-            Err(error) => return Err(error),
+            // A failure on one slice must not leave the other one outdated.
+            Err(error) => result = result.and(Err(error)),
         }
     }
-    Ok(Some(AGAIN))
+    result
 }

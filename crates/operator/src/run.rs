@@ -83,6 +83,7 @@ pub async fn run_with(
             cluster_domain: settings.cluster_domain.clone(),
             control_plane: settings.control_plane,
             exposure: settings.exposure.clone(),
+            platform: settings.platform.clone().into(),
             monitor: monitor::fingerprint(&client, &settings).await?,
         },
     );
@@ -102,7 +103,7 @@ pub async fn run_with(
         scopes: Arc::clone(&scopes),
         leadership: Arc::clone(&leadership),
     };
-    let listener = tokio::net::TcpListener::bind(settings.listen).await?;
+    let listener = server::listen(settings.listen).await?;
     tokio::spawn(async move { axum::serve(listener, server::app(observed)).await });
     keep(&client, &scopes, &caches, &queues);
     keep_backups(&client, &settings, &caches, &queues);
@@ -132,6 +133,7 @@ fn start_controllers(
     let classes = Classes {
         caches: operator.caches.clone(),
         inspector: Inspector {
+            platform: settings.platform.clone(),
             client: operator.client.clone(),
             namespace: settings.operator_namespace.clone(),
             agent_image: settings.agent_image.clone(),
@@ -179,6 +181,7 @@ fn start_controllers(
         ));
     };
     look_at(&queues.databases, |it| it.databases.keys());
+    look_at(&queues.routes, |it| it.databases.keys());
     look_at(&queues.classes, |it| it.classes.keys());
     look_at(&queues.operations, |it| it.operations.keys());
     look_at(&queues.declared, |it| it.declared.keys());

@@ -2,6 +2,7 @@
 //! of a user's object.
 
 use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -12,6 +13,7 @@ use backlot_api::Database;
 use backlot_core::protection::PROTECTED;
 use backlot_kubeio::leadership::Leadership;
 use kube::ResourceExt as _;
+use tokio::net::TcpListener;
 
 use crate::caches::Caches;
 use crate::metrics::{DatabaseLabels, Metrics, OwnLabels, ProtectionLabels};
@@ -161,6 +163,16 @@ fn count_protection(metrics: &Metrics, database: &Database) {
             .backup_times
             .get_or_create(&own("field", field))
             .set(time.as_second());
+    }
+}
+
+/// Binds the server's port. The IPv6 wildcard address falls back to IPv4 on a kernel without IPv6.
+pub(crate) async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    match TcpListener::bind(address).await {
+        Err(_) if address.ip() == Ipv6Addr::UNSPECIFIED => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+        }
+        bound => bound,
     }
 }
 

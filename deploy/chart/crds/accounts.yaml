@@ -120,6 +120,8 @@ spec:
             - message: spec.database and spec.username are immutable. Create another Account
               rule: 'self.database == oldSelf.database && (has(self.username) ? has(oldSelf.username) && self.username == oldSelf.username : !has(oldSelf.username))'
           status:
+            default:
+              observedGeneration: -1
             description: What members have confirmed.
             nullable: true
             properties:
@@ -171,6 +173,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
+                default: -1
                 description: Generation of the spec that this status describes.
                 format: int64
                 nullable: true

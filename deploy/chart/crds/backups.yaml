@@ -71,6 +71,8 @@ spec:
             - message: 'spec: name a store or a volumeSnapshotClass, not both'
               rule: '!(has(self.store) && has(self.volumeSnapshotClass))'
           status:
+            default:
+              observedGeneration: -1
             description: How far a backup is, and what came of it.
             nullable: true
             properties:
@@ -115,6 +117,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              observedGeneration:
+                default: -1
+                description: Generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
               store:
                 description: Name of the BackupStore that it goes to.
                 nullable: true

@@ -359,6 +359,8 @@ spec:
             - message: 'spec: the place is immutable, because backups may lie there. Create another BackupStore'
               rule: 'has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claim) && has(oldSelf.claim) && self.claim == oldSelf.claim'
           status:
+            default:
+              observedGeneration: -1
             description: Whether a store works.
             nullable: true
             properties:
@@ -399,6 +401,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              observedGeneration:
+                default: -1
+                description: Generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
             type: object
         required:
         - spec

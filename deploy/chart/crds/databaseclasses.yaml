@@ -82,6 +82,8 @@ spec:
             - versions
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows about the images of a class.
             nullable: true
             properties:
@@ -127,6 +129,7 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
+                default: -1
                 description: Generation of the spec that this status describes.
                 format: int64
                 nullable: true

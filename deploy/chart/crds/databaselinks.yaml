@@ -145,6 +145,8 @@ spec:
             - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LinkHalf of the target'
               rule: self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)
           status:
+            default:
+              observedGeneration: -1
             description: What was decided, and what the sites say.
             nullable: true
             properties:
@@ -278,6 +280,7 @@ spec:
                 - unit
                 type: object
               observedGeneration:
+                default: -1
                 description: Generation of the spec that this status describes.
                 format: int64
                 nullable: true

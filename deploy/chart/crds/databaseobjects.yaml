@@ -82,6 +82,8 @@ spec:
             - message: spec.database, spec.kind and spec.name are immutable. Create another DatabaseObject
               rule: 'self.database == oldSelf.database && self.kind == oldSelf.kind && (has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name : !has(oldSelf.name))'
           status:
+            default:
+              observedGeneration: -1
             description: What the engine has said.
             nullable: true
             properties:
@@ -141,6 +143,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
+                default: -1
                 description: Generation of the spec that this status describes.
                 format: int64
                 nullable: true

@@ -205,7 +205,16 @@ spec:
                           anyOf:
                           - {}
                           - {}
-                          description: Cores, e.g. "500m" or "2".
+                          description: CPU limit in cores, e.g. "500m" or "2".
+                          maxLength: 64
+                          nullable: true
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        cpuRequest:
+                          anyOf:
+                          - {}
+                          - {}
+                          description: CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
                           maxLength: 64
                           nullable: true
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
@@ -287,6 +296,40 @@ spec:
                     type: string
                 required:
                 - type
+                type: object
+              inheritedMetadata:
+                description: |-
+                  Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing
+                  objects are updated without a restart.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 1024
+                      type: string
+                    description: Annotations to add. The administrator must list each key in the chart value allow.metadataKeys.
+                    maxProperties: 16
+                    type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: Labels to add.
+                    maxProperties: 32
+                    type: object
+                  serviceAnnotations:
+                    additionalProperties:
+                      maxLength: 1024
+                      type: string
+                    description: Annotations for Services only. Keys must be listed in allow.metadataKeys.
+                    maxProperties: 16
+                    type: object
+                  volumeClaimAnnotations:
+                    additionalProperties:
+                      maxLength: 1024
+                      type: string
+                    description: Annotations for persistent volume claims only. Keys must be listed in allow.metadataKeys.
+                    maxProperties: 16
+                    type: object
                 type: object
               members:
                 description: |-
@@ -395,7 +438,16 @@ spec:
                     anyOf:
                     - {}
                     - {}
-                    description: Cores, e.g. "500m" or "2".
+                    description: CPU limit in cores, e.g. "500m" or "2".
+                    maxLength: 64
+                    nullable: true
+                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                    x-kubernetes-int-or-string: true
+                  cpuRequest:
+                    anyOf:
+                    - {}
+                    - {}
+                    description: CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
                     maxLength: 64
                     nullable: true
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
@@ -635,6 +687,8 @@ spec:
             - message: 'spec.restoreFrom stays where it has a maskImage: without it data might be reached that is not masked'
               rule: '!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskImage) || has(self.restoreFrom)'
           status:
+            default:
+              observedGeneration: -1
             description: What is. Written only when it changes.
             nullable: true
             properties:
@@ -1121,7 +1175,12 @@ spec:
                         properties:
                           cpuMillis:
                             default: 0
-                            description: CPU limit and request in thousandths of a core; 0 = none.
+                            description: CPU limit in thousandths of a core; 0 = none.
+                            format: uint64
+                            minimum: 0.0
+                            type: integer
+                          cpuRequestMillis:
+                            description: CPU request in thousandths of a core; 0 = equal to the limit.
                             format: uint64
                             minimum: 0.0
                             type: integer
@@ -1373,6 +1432,7 @@ spec:
                 minimum: 0.0
                 type: integer
               observedGeneration:
+                default: -1
                 description: Generation of the spec that this status describes.
                 format: int64
                 nullable: true

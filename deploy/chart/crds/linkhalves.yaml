@@ -169,6 +169,8 @@ spec:
             - message: spec.decision.since is too far ahead
               rule: self.decision.since < timestamp('9000-01-01T00:00:00Z')
           status:
+            default:
+              observedGeneration: -1
             description: What the site sees.
             nullable: true
             properties:
@@ -290,6 +292,12 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              observedGeneration:
+                default: -1
+                description: Generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
               reached:
                 description: The peer's token, once it has all data up to there.
                 nullable: true

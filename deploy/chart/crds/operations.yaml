@@ -188,6 +188,8 @@ spec:
             - message: 'spec is immutable, but for cancel: an Operation is done once. Create another one'
               rule: 'self.database == oldSelf.database && (has(self.restart) ? has(oldSelf.restart) && self.restart == oldSelf.restart : !has(oldSelf.restart)) && (has(self.switchover) ? has(oldSelf.switchover) && self.switchover == oldSelf.switchover : !has(oldSelf.switchover)) && (has(self.rebuild) ? has(oldSelf.rebuild) && self.rebuild == oldSelf.rebuild : !has(oldSelf.rebuild)) && (has(self.maintain) ? has(oldSelf.maintain) && self.maintain == oldSelf.maintain : !has(oldSelf.maintain)) && (has(self.recoverQuorum) ? has(oldSelf.recoverQuorum) && self.recoverQuorum == oldSelf.recoverQuorum : !has(oldSelf.recoverQuorum)) && (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))'
           status:
+            default:
+              observedGeneration: -1
             description: How far an act is.
             nullable: true
             properties:
@@ -243,6 +245,12 @@ spec:
                 description: Who led when it began; recorded before anybody is asked.
                 nullable: true
                 type: string
+              observedGeneration:
+                default: -1
+                description: Generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
               queuedUntil:
                 description: When its turn came, if it had to wait for another Operation.
                 format: date-time

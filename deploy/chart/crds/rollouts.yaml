@@ -233,6 +233,8 @@ spec:
             - selector
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: How far it is. A Database's turn is written here before its spec is edited.
             nullable: true
             properties:
@@ -273,6 +275,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              observedGeneration:
+                default: -1
+                description: Generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
               observedRetry:
                 default: 0
                 description: The `spec.retry` that was acted on.

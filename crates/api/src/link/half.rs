@@ -86,6 +86,9 @@ impl LinkHalfSpec {
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct LinkHalfStatus {
+    /// Generation of the spec that this status describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
     /// Who this end is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,

@@ -54,6 +54,8 @@ pub struct Step {
     pub finalizers: Vec<Account>,
     /// Accounts with the status that they are to have.
     pub statuses: Vec<Account>,
+    /// Names of the Accounts whose ledger entry this step changes.
+    pub changed_entries: Vec<String>,
     /// When something is to be done although nothing happens.
     pub due: Option<Timestamp>,
 }
@@ -114,6 +116,8 @@ pub fn step(facts: &Facts<'_>) -> Step {
         if own(&ledger) == entry {
             step.statuses
                 .extend(told(facts, account, entry.as_ref(), outcome, is_bound));
+        } else {
+            step.changed_entries.push(account.name_any());
         }
     }
     if let Some(secret) = secret.filter(|_| ledger != stored) {
@@ -248,7 +252,7 @@ fn with_status(
     let generation = account.metadata.generation;
     let new = AccountStatus {
         observed_generation: generation,
-        conditions: vec![ready(outcome, before, generation, facts.now)],
+        conditions: ready(outcome, before, generation, facts.now),
         ..rest
     };
     (account.status.as_ref() != Some(&new)).then(|| Account {

@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::course::conditions;
 use crate::groups::groups;
+use crate::health::Conditions as _;
 use crate::snapshot::{Question, Snapshot};
 use crate::wanted::Wanted;
 
@@ -152,10 +153,7 @@ fn waits_for(operation: &Operation, other: &Operation) -> bool {
         || own.maintain.is_some()
         || own.switchover.is_some() && its.switchover.is_some();
     // Who has begun is not put back by one of the same second that is seen later.
-    let said = operation
-        .status
-        .as_ref()
-        .and_then(|it| it.conditions.first());
+    let said = operation.find_condition("Complete");
     let has_turn = said.is_some_and(|it| it.reason != "Queued");
     conflicts
         && !has_turn

@@ -142,15 +142,19 @@ pub struct Endpoint {
     pub address: String,
 }
 
-/// An endpoint slice of a selectorless Service.
-pub fn slice(wanted: &Wanted, service: &str, epoch: &str, endpoints: &[Endpoint]) -> Object {
+/// An endpoint slice of a selectorless Service. `family` is its immutable `addressType`.
+pub fn slice(
+    wanted: &Wanted,
+    service: &str,
+    epoch: &str,
+    family: &str,
+    endpoints: &[Endpoint],
+) -> Object {
     let mut metadata = meta(wanted);
     metadata["labels"]["kubernetes.io/service-name"] = json!(service);
     metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = json!(MANAGED_BY_VALUE);
     metadata["annotations"] = json!({ROUTE_EPOCH: epoch});
-    let is_v6 = endpoints
-        .iter()
-        .any(|endpoint| endpoint.address.contains(':'));
+
     let endpoints: Vec<_> = endpoints
         .iter()
         .map(|endpoint| {
@@ -166,7 +170,7 @@ pub fn slice(wanted: &Wanted, service: &str, epoch: &str, endpoints: &[Endpoint]
         service,
         json!({
             "metadata": metadata,
-            "addressType": if is_v6 { "IPv6" } else { "IPv4" },
+            "addressType": family,
             "endpoints": endpoints,
             "ports": ports(wanted),
         }),

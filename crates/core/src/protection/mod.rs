@@ -32,6 +32,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
+use crate::health::NOT_FULLY_APPLIED;
 use crate::reason::truncate;
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
@@ -226,7 +227,7 @@ fn look_after(
 }
 
 /// Whether the log of a Database is to be archived, if its type can.
-pub(crate) fn wants_archive(database: &Database) -> Option<&BackupSettings> {
+pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
     let inherited = || {
         database
             .status
@@ -281,13 +282,15 @@ impl<'a> Subject<'a> {
         members
     }
 
-    /// Whether it is Ready, or would be but for its restore or its way in from outside.
+    /// Whether it is Ready, or would be but for its restore, its external address or a rejected write.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
             let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
-                || ready.is_some_and(|it| it.reason == crate::exposure::PENDING)
+                || ready.is_some_and(|it| {
+                    [crate::exposure::PENDING, NOT_FULLY_APPLIED].contains(&&*it.reason)
+                })
                 || available.is_some_and(|it| it.reason == origin::LOADING)
         })
     }

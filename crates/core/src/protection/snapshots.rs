@@ -243,8 +243,7 @@ fn begin(
                 .annotations_mut()
                 .insert(labels::CONTENT.into(), content);
             acts.push(Act::Snapshot(Box::new(snapshot)));
-            "its VolumeSnapshot is not there yet; the operator's log tells if that is refused"
-                .to_owned()
+            "its VolumeSnapshot is not there yet".to_owned()
         }
     };
     Ok(State::Open("Waiting", why))

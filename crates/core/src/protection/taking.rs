@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::mover::{self, Run, Work};
 use super::{Act, Facts, SOON, Step, Subject, is_open, leads, made, say, since, verifying};
+use crate::health::Conditions as _;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 use crate::{names, pods, stopping};
@@ -59,7 +60,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         return;
     };
     step.again = Some(SOON);
-    for later in open.filter(|it| it.status.is_none() && it.name_any() != backup.name_any()) {
+    for later in open.filter(|it| it.conditions().is_empty() && it.name_any() != backup.name_any())
+    {
         let state = State::Open(
             "Waiting",
             format!("Backup {} comes first", backup.name_any()),

@@ -422,7 +422,7 @@ fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
 }
 
 /// Conditions with times: a time changes only with its status. Conditions of types that are not judged
-/// now are unknown, but for those that [`crate::protection`] judges.
+/// now are unknown, but for those that [`crate::protection`] or [`crate::health`] manages.
 pub(crate) fn conditions(
     previous: &[Condition],
     verdicts: Vec<Verdict>,
@@ -458,6 +458,7 @@ pub(crate) fn conditions(
         })
         .map(|known| match &*known.type_ {
             PROTECTED | RESTORED => known.clone(),
+            _ if crate::health::is_managed(known) => known.clone(),
             _ => unjudged(known, generation, now),
         })
         .collect::<Vec<_>>();

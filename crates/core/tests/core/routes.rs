@@ -276,3 +276,59 @@ fn reads_go_on_without_a_leader() {
     };
     assert_eq!((members("orders"), members("orders-ro")), (0, 2));
 }
+
+/// A settled Database after its leader's pod received these addresses, the primary one first.
+fn with_leader_at(addresses: &[&str]) -> Snapshot {
+    let mut snapshot = World::ready(Shape::Quorum, json!({"members": 1})).snapshot();
+    let status = pod_of(&mut snapshot, "orders-0").status.as_mut().unwrap();
+    status.pod_ip = Some(addresses[0].to_owned());
+    status.pod_ips =
+        serde_json::from_value(addresses.iter().map(|ip| json!({"ip": ip})).collect()).unwrap();
+    let Some(Observed::Known(agent)) = snapshot.agents.get_mut("orders-0") else {
+        panic!("no report")
+    };
+    addresses[0].clone_into(&mut agent.address);
+    snapshot
+}
+
+fn writes(snapshot: &Snapshot) -> Vec<Write> {
+    routes::routes(snapshot, &validate::routed(snapshot).unwrap())
+}
+
+#[test]
+fn an_emptied_ipv6_slice_retains_its_address_type() {
+    let mut snapshot = with_leader_at(&["fd00::1"]);
+    snapshot.objects.pods.clear();
+    for slice in &mut snapshot.objects.slices {
+        slice.address_type = "IPv6".into();
+    }
+    let writes = writes(&snapshot);
+    let [Write::Apply(slice)] = &writes[..] else {
+        panic!("{writes:?}")
+    };
+    assert_eq!(slice.body["addressType"], "IPv6");
+    assert_eq!(slice.body["endpoints"], json!([]));
+}
+
+#[test]
+fn a_dual_stack_pod_is_routed_in_the_family_of_an_ipv6_service() {
+    let mut snapshot = with_leader_at(&["10.9.9.9", "fd00::1"]);
+    for service in &mut snapshot.objects.services {
+        service.spec.as_mut().unwrap().cluster_ip = Some("fd96::1".into());
+    }
+    let writes = writes(&snapshot);
+    let [Write::Delete { .. }, Write::Create(slice)] = &writes[..] else {
+        panic!("{writes:?}")
+    };
+    assert_eq!(slice.body["addressType"], "IPv6");
+    assert_eq!(slice.body["endpoints"][0]["addresses"], json!(["fd00::1"]));
+}
+
+#[test]
+fn an_ipv4_slice_uses_the_secondary_address_of_an_ipv6_pod() {
+    let writes = writes(&with_leader_at(&["fd00::1", "10.9.9.9"]));
+    let [Write::Apply(slice)] = &writes[..] else {
+        panic!("{writes:?}")
+    };
+    assert_eq!(slice.body["endpoints"][0]["addresses"], json!(["10.9.9.9"]));
+}

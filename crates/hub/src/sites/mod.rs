@@ -8,6 +8,7 @@ mod follow;
 mod inventory;
 pub mod tunnel;
 
+use backlot_kubeio::errors::describe;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -94,7 +95,7 @@ impl Sites {
             }
             let why = error
                 .downcast::<kube::Error>()
-                .map_or_else(|other| format!("{other:#}"), |it| Failure::from(it).message);
+                .map_or_else(|other| describe(&*other), |it| Failure::from(it).message);
             tracing::warn!(site, why = backlot_core::fleet::summary::line(&why), "away");
             self.hub.view.disconnect(&site, &why);
             // One that dials in must find the hub waiting.

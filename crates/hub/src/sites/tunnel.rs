@@ -14,6 +14,7 @@ use axum::Router;
 use axum::extract::{self, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use backlot_kubeio::errors::describe;
 use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, UPGRADE};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -140,7 +141,7 @@ pub async fn keep_dialling(own: Client, folder: &Path) -> ! {
         };
         if let Err(error) = attempt.await {
             tracing::warn!(
-                error = format!("{error:#}"),
+                error = describe(&*error),
                 "no tunnel to the hub; databases go on"
             );
         }

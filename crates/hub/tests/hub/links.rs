@@ -172,3 +172,28 @@ async fn a_mistyped_site_or_namespace_is_told_and_the_link_can_be_deleted() {
         assert_eq!(told(&world), [(2, Phase::Ended)]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
+    let mut world = World::new().await;
+    link_to(&world, "east", "billing");
+    until(&mut world, "Replicating").await;
+    let updates = When::Matching {
+        method: Some(http::Method::PUT),
+        path: "/linkhalves/".into(),
+        times: u64::MAX,
+    };
+    world.connection.inject(updates, Fault::Forbidden);
+    switch_over(&world);
+    pass(10).await;
+    let status = link(&world).unwrap().status.unwrap();
+    let message = &status.condition("Stalled").unwrap().message;
+    assert!(
+        message.contains("LinkHalf east/") && message.contains("was revoked"),
+        "{message}"
+    );
+    assert!(!status.is("Ready"));
+    world.connection.heal();
+    until(&mut world, "Replicating: east/billing/ledger to").await;
+    assert!(!link(&world).unwrap().status.unwrap().is("Stalled"));
+}

@@ -80,7 +80,7 @@ impl Life {
             .conditions;
         conditions
             .iter()
-            .any(|it| it.status == "True" && it.message.contains(words))
+            .any(|it| it.type_ == "Ready" && it.status == "True" && it.message.contains(words))
     }
 
     async fn step(&mut self) {

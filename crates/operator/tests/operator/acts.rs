@@ -59,7 +59,9 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         let conditions = known.status.unwrap().conditions;
         assert_eq!(conditions[1].reason, "NotSupported", "{fault:?}");
         let changes = connection.writes().into_iter().filter(|it| it.changed);
-        assert_eq!(changes.count(), 1, "{fault:?}");
+        // A rejection adds an event, and a condition that is set and cleared.
+        let expected = if fault == Fault::Forbidden { 4 } else { 1 };
+        assert_eq!(changes.count(), expected, "{fault:?}");
     }
 }
 

@@ -3,6 +3,7 @@
 use backlot_core::build::Kind;
 use backlot_core::keyring::{Keyring, Order, Step, Terms};
 use backlot_core::plan::{Target, Write};
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_operator::apply::Writer;
 use backlot_standard::tls::Stage;
 use backlot_testkit::api_server::ApiServer;
@@ -99,7 +100,7 @@ async fn one_key_and_one_request_come_to_a_certificate() {
             let secret = || server.get::<Secret>(NAMESPACE, NAME).unwrap();
             for _ in 0..5 {
                 if Keyring::of(Some(&secret())).is_none() {
-                    let writer = Writer::new(connection.client());
+                    let writer = Writer::new(connection.client(), backlot_api::Shared::default());
                     drop(
                         writer
                             .write(&database(NAME, json!({})), &write(&secret()))
@@ -114,5 +115,27 @@ async fn one_key_and_one_request_come_to_a_certificate() {
             assert_eq!(Some(keyring.server.key), first, "{fault:?} at {request}");
             assert_eq!(requested_key(&secret()), None);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_request_is_a_rejected_write() {
+    let server = server();
+    let connection = server.connect();
+    // The first write stores the key.
+    connection.inject(When::Write(2), Fault::Forbidden);
+    let (writer, database) = (
+        Writer::new(connection.client(), backlot_api::Shared::default()),
+        database(NAME, json!({})),
+    );
+    for is_rejected in [false, true, false] {
+        let result = writer
+            .write(&database, &write(&server.get(NAMESPACE, NAME).unwrap()))
+            .await;
+        assert_eq!(
+            WriteOutcome::of(&result).is_rejected(),
+            is_rejected,
+            "{result:?}"
+        );
     }
 }

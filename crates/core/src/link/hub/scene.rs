@@ -285,6 +285,6 @@ impl<'a> Scene<'a> {
 fn is_applied(status: &LinkHalfStatus) -> bool {
     status
         .conditions
-        .first()
-        .is_some_and(|it| it.status == "True")
+        .iter()
+        .any(|it| it.type_ == "Applied" && it.status == "True")
 }

@@ -32,6 +32,7 @@ pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Lin
         facts.half.metadata.generation,
         facts.now,
     );
+    status.observed_generation = before.observed_generation;
     status.observed_at = before
         .observed_at
         .clone()

@@ -83,6 +83,8 @@ pub struct World {
     is_watching: bool,
     /// Joined members that may be down at the same time.
     pub most_down: usize,
+    /// The test orders a rolling change, so pods of members that have not left may be deleted.
+    pub replaces_pods: bool,
     /// Times that the operator died.
     pub crashes: u32,
     /// What the last passes said, by Database.
@@ -106,6 +108,7 @@ fn operator(connection: &Connection, agents: &MemoryAgents) -> Operator<MemoryAg
             exposure: from(
                 json!({"domain": "db.example", "types": ["PodAddress"], "annotationPrefix": "dns/"}),
             ),
+            platform: from(json!({"allow": {"metadataKeys": ["example.com/*"]}})),
             ..OperatorFacts::default()
         },
     )
@@ -144,6 +147,7 @@ impl World {
             is_behind: false,
             is_watching: false,
             most_down: 1,
+            replaces_pods: false,
             crashes: 0,
             errors: vec![],
         }
@@ -283,7 +287,10 @@ impl World {
                 break;
             }
         }
-        let writes = self.connection.recorded().split_off(recorded);
+        let mut writes = self.connection.recorded().split_off(recorded);
+        if self.replaces_pods {
+            writes.retain(|it| it.method != http::Method::DELETE || !it.path.contains("/pods/"));
+        }
         laws::check_writes(&before, &self.listing(), &writes, &self.members);
         if is_dead {
             self.crashes += 1;

@@ -1,0 +1,227 @@
+//! The health rules of each kind.
+//!
+//! A missing dependency is not a failure, because GitOps tools apply objects in no fixed order.
+
+use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::{
+    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
+};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::{Conditions, Health, HealthRules};
+use crate::fleet::rollout;
+use crate::origin::{self, VERIFICATION_FAILED};
+use crate::reason::{NEEDS_A_PERSON, REFUSED};
+use crate::stopping::STOPPED;
+
+/// How long a Database must be blocked before it is stalled: the cause may be transient.
+const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
+/// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_A_PERSON`].
+const BLOCKING: [&str; 5] = [
+    "CertificateNotIssued",
+    "NameTaken",
+    "SecretMissing",
+    "SecretOutdated",
+    "SecretUnreadable",
+];
+/// Reasons of `Restored` and `Verified` for a failed restore.
+const RESTORE_FAILURES: [&str; 5] = [
+    "CopyNotAllowed",
+    "MaskFailed",
+    "RestoreFailed",
+    "RestoreRefused",
+    VERIFICATION_FAILED,
+];
+/// Reasons for which a link, or one half of it, needs an intervention.
+const LINK_FAILURES: [&str; 13] = [
+    "AlreadyLinked",
+    "Diverged",
+    "DoorRefused",
+    "ForceRefused",
+    "Incompatible",
+    "NeedsReseed",
+    "NotEmpty",
+    "Released",
+    "Replaced",
+    "ReseedRefused",
+    "SecretUnreadable",
+    "SwitchoverAbandoned",
+    "Unsupported",
+];
+
+macro_rules! impl_conditions {
+    ($($kind:ty),*) => {$(
+        impl Conditions for $kind {
+            fn conditions(&self) -> &[Condition] {
+                self.status.as_ref().map_or(&[], |status| &status.conditions)
+            }
+
+            fn status_fields(&mut self) -> (&mut Vec<Condition>, &mut Option<i64>) {
+                let status = self.status.get_or_insert_default();
+                (&mut status.conditions, &mut status.observed_generation)
+            }
+        }
+    )*};
+}
+
+impl_conditions!(
+    Account,
+    Backup,
+    BackupStore,
+    Database,
+    DatabaseClass,
+    DatabaseLink,
+    DatabaseObject,
+    LinkHalf,
+    Operation,
+    Rollout
+);
+
+/// Health by the primary condition, where `failures` are the reasons that need an intervention.
+fn by_reason<'a>(primary: &'a Condition, failures: &[&str]) -> Health<'a> {
+    if primary.status == "True" {
+        Health::Current
+    } else if failures.contains(&&*primary.reason) {
+        Health::Stalled(primary)
+    } else {
+        Health::Reconciling(primary)
+    }
+}
+
+/// Health of a kind that reports failure in a separate condition.
+fn unless_failed<'a>(primary: &'a Condition, failure: Option<&'a Condition>) -> Health<'a> {
+    failure.map_or_else(|| by_reason(primary, &[]), Health::Stalled)
+}
+
+impl HealthRules for Database {
+    fn health<'a>(&'a self, ready: &'a Condition, now: Timestamp) -> Health<'a> {
+        let summary = self.status.as_ref().and_then(|it| it.summary.as_ref());
+        if summary.is_some_and(|it| it.starts_with(REFUSED)) && ready.reason != "ClassNotFound" {
+            return Health::Stalled(ready);
+        }
+        let degraded = self.true_condition("Degraded");
+        let blocked = degraded.filter(|it| {
+            let reason = &*it.reason;
+            (NEEDS_A_PERSON.contains(&reason) || BLOCKING.contains(&reason))
+                && now.duration_since(it.last_transition_time.0) >= STALL_DELAY
+        });
+        let failed_restore = origin::told(self)
+            .filter(|it| ready.status != "True" && RESTORE_FAILURES.contains(&&*it.reason));
+        if let Some(cause) = blocked.or(failed_restore) {
+            return Health::Stalled(cause);
+        }
+        if ready.reason == STOPPED {
+            return Health::Current;
+        }
+        if ready.status != "True" {
+            return Health::Reconciling(ready);
+        }
+        // Ready is also true between the members of a rolling change, and while one is blocked.
+        let mut groups = self.status.iter().flat_map(|it| &it.groups);
+        let is_unfinished = groups.any(|group| {
+            !group.changes.is_empty()
+                || group.members.iter().any(|it| it.revision != group.revision)
+        });
+        self.find_condition("Progressing")
+            .filter(|it| it.status == "True" || is_unfinished || self.spec.paused)
+            .or(degraded.filter(|it| it.reason == "WriteFailed"))
+            .map_or(Health::Current, Health::Reconciling)
+    }
+
+    fn set_summary(&mut self, summary: String) {
+        self.status.get_or_insert_default().summary = Some(summary);
+    }
+}
+
+impl HealthRules for Account {
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        by_reason(
+            primary,
+            &[
+                "AccountRefused",
+                "DropRefused",
+                "EngineRefuses",
+                "NotOffered",
+                "PasswordRefused",
+                "SecretUnreadable",
+            ],
+        )
+    }
+}
+
+impl HealthRules for Backup {
+    const PRIMARY: &'static str = "Complete";
+
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        let verified = self.find_condition("Verified");
+        let damaged = verified.filter(|it| RESTORE_FAILURES.contains(&&*it.reason));
+        unless_failed(primary, self.true_condition("Failed").or(damaged))
+    }
+}
+
+impl HealthRules for BackupStore {
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        by_reason(primary, &["StoreFailed"])
+    }
+}
+
+impl HealthRules for DatabaseClass {
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        by_reason(primary, &["ImageRefused", "NoVersions"])
+    }
+}
+
+impl HealthRules for DatabaseLink {
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        match self.true_condition("SplitBrainRisk") {
+            Some(risk) => Health::Stalled(risk),
+            None => by_reason(primary, &LINK_FAILURES),
+        }
+    }
+
+    fn set_summary(&mut self, summary: String) {
+        self.status.get_or_insert_default().summary = summary;
+    }
+}
+
+impl HealthRules for DatabaseObject {
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        by_reason(
+            primary,
+            &["Drifted", "DropRefused", "EngineRefuses", "ObjectRefused"],
+        )
+    }
+}
+
+impl HealthRules for LinkHalf {
+    const PRIMARY: &'static str = "Applied";
+
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        by_reason(primary, &LINK_FAILURES)
+    }
+}
+
+impl HealthRules for Operation {
+    const PRIMARY: &'static str = "Complete";
+
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        unless_failed(primary, self.true_condition("Failed"))
+    }
+
+    fn is_finished(&self) -> bool {
+        self.is_over()
+    }
+}
+
+impl HealthRules for Rollout {
+    const PRIMARY: &'static str = "Complete";
+
+    fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
+        unless_failed(primary, self.true_condition("Halted"))
+    }
+
+    fn is_finished(&self) -> bool {
+        rollout::is_over(self)
+    }
+}

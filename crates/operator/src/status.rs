@@ -1,0 +1,52 @@
+//! Writes the status of every kind, and reports rejected writes in it (ADR 32).
+
+use backlot_core::health::{self, HealthRules, Source};
+use backlot_kubeio::events::Events;
+use backlot_kubeio::writes::{self, WriteOutcome};
+use jiff::Timestamp;
+use kube::Client;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Writes the status of `decided` with up-to-date health conditions.
+pub(crate) async fn write<K>(client: &Client, decided: &K) -> kube::Result<K>
+where
+    K: HealthRules + Serialize + DeserializeOwned,
+{
+    let mut decided = Box::new(decided.clone());
+    health::update(&mut *decided, Timestamp::now());
+    writes::replace_status(client, &*decided).await
+}
+
+/// Like [`write`], but makes no request if the result would equal `stored`.
+pub(crate) async fn write_if_changed<K>(
+    client: &Client,
+    stored: &K,
+    mut decided: K,
+) -> kube::Result<()>
+where
+    K: HealthRules + Serialize + DeserializeOwned,
+{
+    health::update(&mut decided, Timestamp::now());
+    if decided != *stored {
+        writes::replace_status(client, &decided).await?;
+    }
+    Ok(())
+}
+
+/// Records or clears a rejected write of `source` in the status and the events of `owner`.
+pub(crate) async fn report<K>(
+    client: &Client,
+    owner: &K,
+    source: Source,
+    outcome: &WriteOutcome,
+) -> kube::Result<()>
+where
+    K: HealthRules + Serialize + DeserializeOwned,
+{
+    let events = Events::new(client.clone(), "operator");
+    let revise = |rejection: Option<&str>| {
+        health::with_rejection(owner, source, rejection, Timestamp::now())
+    };
+    Box::pin(writes::report(client, &events, outcome, revise)).await
+}

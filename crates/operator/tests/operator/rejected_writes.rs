@@ -1,0 +1,460 @@
+//! A write that Kubernetes rejects is reported on the owning object until the cause is removed.
+
+use std::sync::Arc;
+
+use backlot_api::link::LinkGrant;
+use backlot_api::{
+    Account, Backup, BackupStore, DatabaseClass, DatabaseObject, Operation, VolumeSnapshot,
+};
+use backlot_core::link::hub::new_half;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller;
+use backlot_operator::accounts::Accounts;
+use backlot_operator::acts::Acts;
+use backlot_operator::class::{Classes, Inspector};
+use backlot_operator::declared::Declared;
+use backlot_operator::links::Links;
+use backlot_operator::protection::{Protection, Stores};
+use backlot_operator::routes::Routes;
+use backlot_standard::manifest::Elections;
+use backlot_standard::verb::Verb;
+use backlot_testkit::fake_agent::FakeImage;
+use backlot_testkit::fault::{Fault, When};
+use http::Method;
+use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::events::v1::Event;
+use kube::runtime::watcher;
+use kube::{CustomResourceExt as _, Resource};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::world::{MemoryAgents, NAME, NAMESPACE, World, database, fill, from};
+
+const SYSTEM: &str = "backlot-system";
+const DATABASE: &str = "namespaces/default/databases/orders";
+const ACCOUNT: &str = "namespaces/default/accounts/it";
+const BACKUP: &str = "namespaces/default/backups/it";
+/// The API server's message for [`Fault::Forbidden`].
+const CAUSE: &str = "the permission was revoked";
+
+/// A world in which every controller runs.
+struct Bench {
+    world: World,
+    protection: Protection<MemoryAgents>,
+    stores: Stores<MemoryAgents>,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let mut image = FakeImage::new(Elections::Engine).unwrap();
+        let manifest = &mut image.manifest;
+        manifest.standard = from(json!("0.11"));
+        let grant = json!({"kind": "database", "access": ["Read"], "description": ""});
+        manifest.accounts = from(json!({"overlap": "native", "grants": [grant]}));
+        let method = json!({"name": "copy", "consistency": "exact"});
+        manifest.backup =
+            from(json!({"methods": [method], "volumeSnapshots": true, "spool": "/data/spool"}));
+        manifest.links =
+            from(json!({"mirror": {"mechanism": "log", "port": 4000, "lagUnit": "bytes"}}));
+        manifest.objects = from(json!({"topic": {"description": ""}}));
+        image.verbs.extend([
+            Verb::Account,
+            Verb::Backup,
+            Verb::Restore,
+            Verb::Object,
+            Verb::LinkApply,
+            Verb::LinkSeed,
+            Verb::LinkStatus,
+        ]);
+        let world = World::of(image);
+        world.server.create_namespace(SYSTEM);
+        let mut snapshots = VolumeSnapshot::crd();
+        snapshots.spec.versions[0].schema = from(
+            json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}),
+        );
+        world.server.define(&snapshots).unwrap();
+        world
+            .server
+            .create(&database(NAME, json!({"members": 1})))
+            .unwrap();
+        Self {
+            protection: Protection::new(Arc::clone(&world.operator)),
+            stores: Stores::new(Arc::clone(&world.operator)),
+            world,
+        }
+    }
+
+    fn fill_caches(&self) {
+        let (server, caches) = (&self.world.server, &self.world.operator.caches);
+        fill(&caches.databases, &server.list(""));
+        fill(&caches.accounts, &server.list(""));
+        fill(&caches.lent, &[]);
+        fill(&caches.backups, &server.list(""));
+        fill(&caches.declared, &server.list(""));
+        fill(&caches.link_grants, &server.list(""));
+        fill(&caches.link_halves, &server.list(""));
+        fill(&caches.namespaces, &server.list(""));
+        fill(&caches.operations, &server.list(""));
+        fill(&caches.stores, &server.list(""));
+        fill(&caches.volume_snapshots, &server.list(""));
+        caches.movers.take(SYSTEM, watcher::Event::Init);
+        for pod in server.list::<Pod>(SYSTEM) {
+            caches.movers.take(SYSTEM, watcher::Event::InitApply(pod));
+        }
+        caches.movers.take(SYSTEM, watcher::Event::InitDone);
+    }
+
+    async fn run(&self, controller: &impl Controller, namespace: &str, name: &str) {
+        self.fill_caches();
+        let key = Key {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        };
+        drop(Box::pin(controller.reconcile(&key, self.world.epoch)).await);
+    }
+
+    async fn steps(&mut self, steps: usize) {
+        for _ in 0..steps {
+            self.world.step().await;
+            let operator = || Arc::clone(&self.world.operator);
+            self.run(&Routes(operator()), NAMESPACE, NAME).await;
+            self.run(&Accounts(operator()), NAMESPACE, NAME).await;
+            self.run(&Links(operator()), NAMESPACE, NAME).await;
+            self.run(&Acts::new(operator()), NAMESPACE, "it").await;
+            self.run(&Declared(operator()), NAMESPACE, "it").await;
+            self.run(&self.protection, NAMESPACE, NAME).await;
+            self.run(&self.stores, "", "").await;
+            let classes = Classes {
+                caches: operator().caches.clone(),
+                lost_images: operator().lost_images.subscribe(),
+                inspector: Inspector {
+                    platform: from(json!({})),
+                    client: self.world.connection.client(),
+                    namespace: NAMESPACE.to_owned(),
+                    agent_image: "registry.example/agent:1".to_owned(),
+                },
+            };
+            self.run(&classes, "", "it").await;
+        }
+    }
+
+    /// Rejects every request like `POST /pods`.
+    fn reject(&self, request: &str) {
+        let (method, path) = request.split_once(' ').unwrap();
+        let when = When::Matching {
+            method: method.parse().ok(),
+            path: path.to_owned(),
+            times: u64::MAX,
+        };
+        self.world.connection.inject(when, Fault::Forbidden);
+    }
+
+    fn get(&self, owner: &str) -> Value {
+        let path = format!("/apis/backlot.dev/v1alpha1/{owner}");
+        self.world
+            .server
+            .request(Method::GET, &path, "application/json", &Value::Null)
+            .1
+    }
+
+    fn has_event(&self, owner: &Value) -> bool {
+        self.world
+            .server
+            .list::<Event>("")
+            .iter()
+            .map(|it| json!(it))
+            .any(|it| {
+                it["regarding"]["uid"] == owner["metadata"]["uid"]
+                    && it["reason"] == "WriteRejected"
+                    && it["note"].to_string().contains(CAUSE)
+            })
+    }
+
+    async fn check_reported_and_recovered(&mut self, request: &str, owner: &str) {
+        self.reject(request);
+        self.steps(10).await;
+        let object = self.get(owner);
+        let context = format!("{request}: {object}");
+        let message = condition(&object, "Stalled")["message"].to_string();
+        assert!(message.contains(CAUSE), "{context}");
+        assert!(
+            !context.contains("Status {") && !context.contains("ApiError"),
+            "{context}"
+        );
+        assert_ne!(condition(&object, "Ready")["status"], "True", "{context}");
+        assert_eq!(
+            object["status"]["observedGeneration"], object["metadata"]["generation"],
+            "{context}"
+        );
+        assert!(self.has_event(&object), "no event for {context}");
+        self.steps(2).await;
+        assert_eq!(
+            self.get(owner),
+            object,
+            "{request}: the status is written again"
+        );
+
+        self.world.connection.heal();
+        self.steps(10).await;
+        let status = self.get(owner)["status"].take();
+        assert!(!status.to_string().contains(CAUSE), "{request}: {status}");
+        self.world.must_be_ready();
+    }
+}
+
+fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
+    let mut conditions = object["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    conditions
+        .find(|it| it["type"] == type_)
+        .unwrap_or(&Value::Null)
+}
+
+fn create<K: Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
+    world: &World,
+    namespace: Option<&str>,
+    spec: &Value,
+) {
+    let object = json!({"metadata": {"name": "it", "namespace": namespace}, "spec": spec});
+    world.server.create::<K>(&from(object)).unwrap();
+}
+
+fn change_memory(world: &World) {
+    world.edit(|it| it.spec.resources = from(json!({"memory": "3Gi"})));
+}
+
+fn change_service(world: &World) {
+    let change = |it: &mut Service| it.spec.as_mut().unwrap().publish_not_ready_addresses = None;
+    world
+        .server
+        .edit(
+            NAMESPACE,
+            &backlot_core::names::members_service(NAME),
+            change,
+        )
+        .unwrap();
+}
+
+fn empty_slice(world: &World) {
+    let change = |it: &mut EndpointSlice| it.endpoints.clear();
+    world.server.edit(NAMESPACE, NAME, change).unwrap();
+}
+
+fn add_account(world: &World) {
+    let grant = json!({"kind": "database", "name": "shop", "access": "Read"});
+    create::<Account>(
+        world,
+        Some(NAMESPACE),
+        &json!({"database": NAME, "grants": [grant]}),
+    );
+}
+
+fn add_class(world: &World) {
+    let version = json!({"version": "1", "image": "registry.example/other:1"});
+    create::<DatabaseClass>(world, None, &json!({"versions": [version]}));
+}
+
+fn add_object(world: &World) {
+    create::<DatabaseObject>(
+        world,
+        Some(NAMESPACE),
+        &json!({"database": NAME, "kind": "topic", "deletionPolicy": "Delete"}),
+    );
+}
+
+fn add_restart(world: &World) {
+    create::<Operation>(
+        world,
+        Some(NAMESPACE),
+        &json!({"database": NAME, "restart": {}}),
+    );
+}
+
+fn add_link(world: &World) {
+    let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
+    let grant = json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": {"peer": peer, "receive": true}});
+    world.server.create::<LinkGrant>(&from(grant)).unwrap();
+    let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "since": "2026-01-01T00:00:00Z"});
+    let spec = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": peer, "decision": decision});
+    world
+        .server
+        .create(&new_half(NAMESPACE, NAME, from(spec)))
+        .unwrap();
+}
+
+fn add_store(world: &World) {
+    let secret = json!({"metadata": {"name": "it", "namespace": SYSTEM}, "data": {"password": "YWFh".repeat(8)}});
+    world.server.create::<Secret>(&from(secret)).unwrap();
+    create::<BackupStore>(
+        world,
+        None,
+        &json!({"claim": "it", "secret": "it", "namespaces": {}, "volumeSnapshotClasses": ["local"]}),
+    );
+}
+
+fn add_backup(world: &World) {
+    add_store(world);
+    create::<Backup>(
+        world,
+        Some(NAMESPACE),
+        &json!({"database": NAME, "store": "it"}),
+    );
+}
+
+fn add_snapshot(world: &World) {
+    add_store(world);
+    create::<Backup>(
+        world,
+        Some(NAMESPACE),
+        &json!({"database": NAME, "volumeSnapshotClass": "local"}),
+    );
+}
+
+fn add_schedule(world: &World) {
+    add_store(world);
+    world.edit(|it| {
+        it.spec.backup = from(json!({"store": "it", "schedule": "0 2 * * *", "logArchive": true}))
+    });
+}
+
+/// The rejected request, the change that causes it, and the object that must report it.
+type Case = (&'static str, fn(&World), &'static str);
+
+async fn ready_bench() -> Bench {
+    let mut bench = Bench::new();
+    // Backups and Operations expire by the real clock.
+    let server = &bench.world.server;
+    server.advance(jiff::Timestamp::now().duration_since(server.now()));
+    bench.world.settle().await;
+    bench.world.must_be_ready();
+    bench.world.replaces_pods = true;
+    bench
+}
+
+async fn check(cases: &[Case]) {
+    for (request, change, owner) in cases {
+        let mut bench = ready_bench().await;
+        change(&bench.world);
+        bench.check_reported_and_recovered(request, owner).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_a_new_database() {
+    for request in [
+        "POST /secrets",
+        "POST /services",
+        "POST /persistentvolumeclaims",
+        "PATCH /persistentvolumes/",
+        "POST /pods",
+        "POST /networkpolicies",
+        "POST /endpointslices",
+    ] {
+        Bench::new()
+            .check_reported_and_recovered(request, DATABASE)
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_a_running_database() {
+    check(&[
+        ("DELETE /pods", change_memory, DATABASE),
+        ("PATCH /services", change_service, DATABASE),
+        ("PATCH /endpointslices", empty_slice, DATABASE),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_accounts() {
+    check(&[
+        ("PATCH /accounts/", add_account, ACCOUNT),
+        ("PATCH /secrets/orders-cluster", add_account, ACCOUNT),
+        ("POST /secrets", add_account, ACCOUNT),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_backups() {
+    check(&[
+        ("POST /backlot-system/pods", add_store, "backupstores/it"),
+        ("POST /backlot-system/pods", add_backup, BACKUP),
+        ("POST /backlot-system/secrets", add_backup, BACKUP),
+        ("POST /volumesnapshots", add_snapshot, BACKUP),
+        ("POST /backups", add_schedule, DATABASE),
+        ("POST /backlot-system/pods", add_schedule, DATABASE),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_other_kinds() {
+    check(&[
+        ("POST /pods", add_class, "databaseclasses/it"),
+        ("POST /secrets", add_class, "databaseclasses/it"),
+        (
+            "PATCH /databaseobjects/",
+            add_object,
+            "namespaces/default/databaseobjects/it",
+        ),
+        (
+            "PUT /databases/orders/status",
+            add_restart,
+            "namespaces/default/operations/it",
+        ),
+        (
+            "PATCH /secrets",
+            add_link,
+            "namespaces/default/linkhalves/orders",
+        ),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_status_is_reported_as_an_event() {
+    let mut bench = Bench::new();
+    bench.reject("PUT /status");
+    bench.steps(2).await;
+    assert!(bench.has_event(&bench.get(DATABASE)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_survives_a_restart_and_blocks_neither_routes_nor_backups() {
+    let mut bench = Bench::new();
+    bench.world.edit(|it| it.spec.members = Some(3));
+    bench.reject("POST /poddisruptionbudgets");
+    bench.steps(20).await;
+    empty_slice(&bench.world);
+    add_schedule(&bench.world);
+    bench.steps(4).await;
+    let slice: EndpointSlice = bench.world.server.get(NAMESPACE, NAME).unwrap();
+    assert_eq!(slice.endpoints.len(), 1);
+    assert!(!bench.world.server.list::<Backup>(NAMESPACE).is_empty());
+
+    bench.world.restart_operator();
+    bench.reject("POST /poddisruptionbudgets");
+    bench.world.steps(3).await;
+    for write in bench.world.connection.writes() {
+        assert_ne!(
+            condition(&write.body.unwrap_or_default(), "Ready")["status"],
+            "True"
+        );
+    }
+    assert!(
+        bench
+            .world
+            .condition(NAME, "Stalled")
+            .2
+            .contains("PodDisruptionBudget")
+    );
+    bench.world.connection.heal();
+    bench.world.settle().await;
+    bench.world.must_be_ready();
+}
