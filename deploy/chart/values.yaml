@@ -4,7 +4,48 @@ image:
   tag: ""            # the chart's appVersion when empty
   digest: ""         # sha256:…; wins over the tag
   pullPolicy: IfNotPresent
+# Pull Secrets for every pod, as [{name: regcred}]. Create them in the operator's namespace, the hub's
+# namespace and every namespace with a Database; Backlot does not copy them.
 imagePullSecrets: []
+# Defaults for every pod of Backlot (docs/platform.md). Changing them restarts no running database.
+podDefaults:
+  labels: {}
+  annotations: {}
+  # Used by pods that have no node selector of their own.
+  nodeSelector: {}
+  # Added to each pod's own tolerations.
+  tolerations: []
+  priorityClassName: ""
+  # Replaces the ServiceAccount `default`. Create it first, in the operator's namespace and in every
+  # namespace with a Database.
+  serviceAccountName: ""
+  # Requests and limits of inspection, backup, masking and shell pods. Other pods use them only where they
+  # have no value of their own, and database members never take the CPU limit.
+  resources: {}
+  # Leaves runAsUser, runAsGroup and fsGroup unset for the platform to assign, as OpenShift requires.
+  omitUserIds: false
+# Labels and annotations for the objects that the operator creates, and for the chart's Deployments, pods and
+# Services. A Database overrides them in spec.inheritedMetadata.
+inheritedMetadata:
+  labels: {}
+  annotations: {}
+  volumeClaimAnnotations: {}
+  serviceAnnotations: {}
+# Exceptions to Backlot's built-in restrictions.
+allow:
+  # Restricted label and annotation keys that Databases may set. A trailing * matches any suffix.
+  metadataKeys: []
+  # system-* PriorityClasses that Databases may use.
+  priorityClasses: []
+  # The remaining values relax the admission policy for webhooks that modify the operator's pods.
+  # Volume types and projected volume sources, such as configMap, downwardAPI or csi.
+  volumeTypes: []
+  # Audiences of projected ServiceAccount tokens, such as istio-ca.
+  tokenAudiences: []
+  # Linux capabilities, such as NET_ADMIN.
+  capabilities: []
+  # Containers that do not set allowPrivilegeEscalation: false.
+  privilegeEscalation: false
 # Two replicas: one decides, both keep the Services of databases pointing at their leaders.
 replicas: 2
 # Namespaces whose Databases are looked after; all when empty. They must exist: the operator's rights
@@ -16,7 +57,7 @@ watchNamespaces: []
 userRoles: true
 # A ValidatingAdmissionPolicy holds the operator's own account to what it needs: it changes only
 # objects that Backlot made, and makes no pod that could take over a node or use another account.
-# false: where another webhook adds to pods what this refuses, such as volumes of the host.
+# If it rejects something that a webhook injects, add an exception under `allow`.
 admissionPolicy: true
 # Whether databases may run on the nodes of Kubernetes itself: otherwise a Database that tolerates their
 # taint is refused, since who may create one need not be trusted with them.
@@ -91,6 +132,10 @@ site:
   users: []
   # A Secret with url, site, token, ca.crt and serverName: this cluster dials in to the hub.
   dialSecret: ""
+  # Of the pod that connects to the hub.
+  resources:
+    requests: {cpu: 10m, memory: 16Mi}
+    limits: {memory: 128Mi}
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 # Log filter, e.g. info or backlot_operator=debug.
@@ -100,7 +145,9 @@ log: info,kube_client=warn,tower=warn
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 512Mi}
+# For the operator, hub and site pods only; see also podDefaults.
 nodeSelector: {}
 tolerations: []
-# Database classes to create, by name: a list of {version, image}.
+# Database classes to create, by name: a list of {version, image, default, deprecated}. New Databases get the
+# version with `default: true`, or else the last one that is not deprecated. `make push` fills this in.
 classes: {}

@@ -15,6 +15,7 @@ pub use crate::exposure::{Exposure, ExposureType};
 pub use crate::group::{
     Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
+use crate::metadata::InheritedMetadata;
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
 pub use crate::tls::{IssuerRef, Rotation, RotationStatus, Tls, TlsMode, TlsStatus};
@@ -105,6 +106,10 @@ pub struct DatabaseSpec {
                                      (!has(self.zoneLabel) || self.zoneLabel == \
                                      oldSelf.zoneLabel)").message("spec.placement.zoneLabel is immutable: engines keep their zones"))]
     pub placement: Placement,
+    /// Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing
+    /// objects are updated without a restart.
+    #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
+    pub inherited_metadata: InheritedMetadata,
     /// When edits are carried out: approval, and a maintenance window.
     #[serde(default, skip_serializing_if = "ChangePolicy::is_absent")]
     pub changes: ChangePolicy,
@@ -132,14 +137,18 @@ pub struct DatabaseSpec {
     pub components: BTreeMap<String, ComponentOverride>,
 }
 
-/// CPU and memory of a member; requests equal limits.
+/// CPU and memory of a member. Requests equal limits unless cpuRequest is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// Cores, e.g. "500m" or "2".
+    /// CPU limit in cores, e.g. "500m" or "2".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub cpu: Option<Scalar>,
+    /// CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub cpu_request: Option<Scalar>,
     /// Bytes, e.g. "2Gi".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]

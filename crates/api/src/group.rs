@@ -99,8 +99,11 @@ pub struct Revision {
     pub version: String,
     /// Memory limit and request in bytes.
     pub memory_bytes: u64,
-    /// CPU limit and request in thousandths of a core; 0 = none.
+    /// CPU limit in thousandths of a core; 0 = none.
     pub cpu_millis: u64,
+    /// CPU request in thousandths of a core; 0 = equal to the limit.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub cpu_request_millis: u64,
     /// Size that volumes got only by a new pod, because their driver enlarges no file system that is
     /// mounted; 0 = none.
     #[serde(skip_serializing_if = "is_zero")]

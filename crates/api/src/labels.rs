@@ -83,3 +83,7 @@ pub const ROLLOUT: &str = "backlot.dev/rollout";
 pub const EDITED_BY: &str = "backlot.dev/edited-by";
 /// Finalizer of links and their halves: whom they hold hears of their end first.
 pub const UNLINK: &str = "backlot.dev/unlink";
+/// Annotation: the inherited labels and annotations that were last applied to the object, as JSON.
+pub const INHERITED: &str = "backlot.dev/inherited";
+/// Annotation of a pod: hash of the pod defaults and pull Secret names that it was created with.
+pub const POD_DEFAULTS: &str = "backlot.dev/pod-defaults";

@@ -74,12 +74,12 @@ pub async fn list(client: Client, question: Question) -> Result<()> {
     let operator =
         operator.with_context(|| format!("--operator-namespace: no operator runs in {own}"))?;
     let image = operator.containers.first().and_then(|it| it.image.as_ref());
-    let mut pod = listing_pod(
+    let pod = listing_pod(
         &store,
         question.namespace,
         image.context("the operator has no image")?,
+        &crate::platform::read(&client, own).await?,
     );
-    pod["spec"]["imagePullSecrets"] = json!(operator.image_pull_secrets);
     let pods = Api::<Pod>::namespaced(client, own);
     let pod = serde_json::from_value(pod)?;
     let name = pods.create(&PostParams::default(), &pod).await?.name_any();

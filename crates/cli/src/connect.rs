@@ -24,6 +24,9 @@ const ATTEMPTS: u32 = 300;
 pub struct Arguments {
     #[command(flatten)]
     named: Named,
+    /// Namespace of the operator, whose pod defaults apply to the shell's pod.
+    #[arg(long, default_value = "backlot-system")]
+    operator_namespace: String,
     /// Arguments for the shell, after `--`.
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -33,7 +36,11 @@ pub struct Arguments {
 pub async fn connect(
     client: Client,
     kubectl: Kubectl,
-    Arguments { named, arguments }: Arguments,
+    Arguments {
+        named,
+        operator_namespace,
+        arguments,
+    }: Arguments,
     limit: Duration,
 ) -> Result<()> {
     let database = named.running(&client).await?;
@@ -51,8 +58,9 @@ pub async fn connect(
         !shell.is_empty(),
         "the image of {name} has no shell; Secret {name}-binding has what a client needs"
     );
+    let platform = crate::platform::read(&client, &operator_namespace).await?;
     let api = named.api::<Pod>(&client);
-    let pod = serde_json::from_value(build::shell_pod(&database, image))?;
+    let pod = serde_json::from_value(build::shell_pod(&database, image, &platform))?;
     let pod = api.create(&PostParams::default(), &pod).await?.name_any();
     let session = async {
         started(&api, &pod).await?;

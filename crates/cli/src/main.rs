@@ -15,6 +15,7 @@ mod look;
 mod manifest;
 mod new_type;
 mod plan;
+mod platform;
 mod report;
 mod status;
 mod table;

@@ -1,6 +1,8 @@
 //! Where volumes lie. One on a node's own disk is lost with that node; a node is gone for good when its
 //! object was deleted or an administrator says so. Silence proves nothing.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
 };
@@ -64,6 +66,12 @@ pub fn is_out_of_service(node: &Node) -> bool {
     let spec = node.spec.as_ref();
     let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.key == OUT_OF_SERVICE)
+}
+
+/// A pod's node selector in the syntax of a list request.
+pub(crate) fn label_selector(labels: &BTreeMap<String, String>) -> String {
+    let terms = labels.iter().map(|(key, value)| format!("{key}={value}"));
+    terms.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
 use crate::wanted::Wanted;
 use crate::{
-    adoption, aside, build, change, credentials, deletion, exposure, objects, stopping, tls, view,
-    volumes,
+    adoption, aside, build, change, credentials, deletion, exposure, inheritance, objects,
+    stopping, tls, view, volumes,
 };
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
@@ -32,6 +32,10 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
             ..Plan::untouched(snapshot)
         },
     };
+    if let Some(wanted) = validation.followed.as_ref().filter(|it| !it.paused) {
+        plan.writes
+            .extend(inheritance::patches(snapshot, wanted, &plan.groups));
+    }
     if let Some(held) = &validation.held {
         // Also in the place of an upgrade's last step: one plan is shown at a time.
         plan.held = Some(held.plan.clone());

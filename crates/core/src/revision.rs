@@ -58,6 +58,7 @@ pub(crate) fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
         version: wanted.manifest.version.clone(),
         memory_bytes: component.memory_bytes,
         cpu_millis: component.cpu_millis,
+        cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
         restart_ordered: wanted.restart_ordered.clone(),
         placement: wanted.placement.clone(),
@@ -113,6 +114,7 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         version: _,
         memory_bytes: _,
         cpu_millis: _,
+        cpu_request_millis: _,
         volume_bytes: _,
         restart_ordered: _,
         placement: _,
@@ -130,18 +132,15 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         changes.push(format!("memory {from} → {to}"));
     }
     if from.cpu_millis != to.cpu_millis {
-        let show = |millis: u64| {
-            if millis == 0 {
-                "none".to_owned()
-            } else {
-                format!("{millis}m")
-            }
-        };
-        changes.push(format!(
-            "cpu {} → {}",
-            show(from.cpu_millis),
-            show(to.cpu_millis)
-        ));
+        let (from, to) = (show_cpu(from.cpu_millis), show_cpu(to.cpu_millis));
+        changes.push(format!("cpu {from} → {to}"));
+    }
+    if from.cpu_request_millis != to.cpu_request_millis {
+        let (from, to) = (
+            show_cpu(from.cpu_request_millis),
+            show_cpu(to.cpu_request_millis),
+        );
+        changes.push(format!("cpuRequest {from} → {to}"));
     }
     if from.volume_bytes != to.volume_bytes {
         changes.push(format!("volumes of {}", show_bytes(to.volume_bytes)));
@@ -151,6 +150,14 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     }
     changes.extend(placement_differences(&from.placement, &to.placement));
     changes
+}
+
+fn show_cpu(millis: u64) -> String {
+    if millis == 0 {
+        "none".to_owned()
+    } else {
+        format!("{millis}m")
+    }
 }
 
 fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {

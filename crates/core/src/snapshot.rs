@@ -18,6 +18,8 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
+use crate::platform::Platform;
+
 /// An observation: a failed or missing one is never read as zero, empty or done.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Observed<T> {
@@ -102,6 +104,8 @@ pub struct Objects {
     pub deleted_secret: Option<Shared<Secret>>,
     /// The binding Secret.
     pub binding: Option<Shared<Secret>>,
+    /// The binding Secrets of its Accounts.
+    pub account_bindings: Vec<Shared<Secret>>,
     /// Services.
     pub services: Vec<Shared<Service>>,
     /// Routes of a Gateway to them. They are looked for only when a Service says that it has one; `None` until they are known.
@@ -143,7 +147,7 @@ pub(crate) fn named<'a, K: kube::Resource>(objects: &'a [Shared<K>], name: &str)
 }
 
 /// Facts of the operator that its decisions need.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct OperatorFacts {
     /// Epoch of its leadership.
     pub epoch: u64,
@@ -157,6 +161,8 @@ pub struct OperatorFacts {
     pub control_plane: bool,
     /// How Databases may be reached from outside.
     pub exposure: ExposurePolicy,
+    /// Pod defaults, inherited metadata and the administrator's exceptions.
+    pub platform: Shared<Platform>,
     /// SHA-256 of the certificate that may read members' metrics, in lower case hex.
     pub monitor: Option<String>,
 }

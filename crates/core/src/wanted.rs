@@ -7,6 +7,7 @@ use backlot_api::database::{
     AccessMode, ChangePolicy, DeletionPolicy, ExposureType, IssuerRef, Placement, TlsMode,
 };
 use backlot_api::database_quota::Footprint;
+use backlot_api::metadata::InheritedMetadata;
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest, Port};
 use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
@@ -56,6 +57,8 @@ pub struct Wanted {
     pub exposure: Option<WantedExposure>,
     /// Placement.
     pub placement: Placement,
+    /// Labels and annotations for its objects.
+    pub inherited_metadata: InheritedMetadata,
     /// StorageClass.
     pub storage_class: Option<String>,
     /// How volumes grow by themselves.
@@ -89,8 +92,10 @@ pub struct WantedComponent {
     pub members: u32,
     /// Memory limit and request in bytes.
     pub memory_bytes: u64,
-    /// CPU limit and request in thousandths; 0 = none.
+    /// CPU limit in thousandths; 0 = none.
     pub cpu_millis: u64,
+    /// CPU request in thousandths of a core; 0 = equal to the limit.
+    pub cpu_request_millis: u64,
     /// Size of each volume in bytes.
     pub storage_bytes: u64,
     /// Whether that is less than the spec said which was accepted last.

@@ -99,7 +99,7 @@
   ready: {members: 3}
   edit: {placement: {tolerations: [{key: databases, operator: Exists}, {key: node-role.kubernetes.io/control-plane, operator: Exists}]}}
   says:
-    - 'PlacementRefused: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases'
+    - 'PlacementRefused: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
 - shape: agent
   edit: {placement: {nodeSelector: {nö: fast, disk: fast, example.com/disk: 'very fast'}}}
   says:
@@ -108,4 +108,4 @@
 - shape: agent
   edit: {placement: {tolerations: [{operator: Exists}]}}
   says:
-    - 'PlacementRefused: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases'
+    - 'PlacementRefused: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'

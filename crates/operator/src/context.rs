@@ -5,11 +5,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use backlot_api::Shared;
+use backlot_core::platform::Platform;
 use backlot_core::snapshot::OperatorFacts;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::events::Events;
 use backlot_kubeio::leadership::SeenEpoch;
-use kube::Client;
+use kube::{Client, Resource};
 use tokio::sync::watch;
 
 use crate::caches::Caches;
@@ -66,6 +68,28 @@ impl<A> Operator<A> {
             epoch,
             ..self.facts.clone()
         }
+    }
+
+    /// The installation's defaults for pods and other objects.
+    pub(crate) fn platform(&self) -> Shared<Platform> {
+        self.facts.platform.clone()
+    }
+
+    /// A copy of a new object with the metadata that it inherits. `database` names a Database in its namespace.
+    pub(crate) fn with_metadata<K>(&self, object: &K, database: Option<&String>) -> K
+    where
+        K: Resource<DynamicType = ()> + Clone,
+    {
+        let key = database.map(|name| Key {
+            name: name.clone(),
+            ..Key::of(object)
+        });
+        let database = key.and_then(|key| self.caches.databases.get(&key));
+        let mut object = object.clone();
+        self.facts
+            .platform
+            .add_metadata(object.meta_mut(), &K::kind(&()), database.as_deref());
+        object
     }
 
     pub(crate) fn memory<T>(&self, key: &Key, work: impl FnOnce(&mut Memory) -> T) -> T {

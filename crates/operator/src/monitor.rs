@@ -34,7 +34,7 @@ pub(crate) async fn fingerprint(
             .into())
     };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), &settings.operator_namespace);
-    let secret = get_or_make::<anyhow::Error>(secrets, SECRET, entries).await?;
+    let secret = get_or_make::<anyhow::Error>(secrets, SECRET, &settings.platform, entries).await?;
     let pem = secret.data.as_ref().and_then(|it| it.get(CERTIFICATE));
     let Some(certificate) = pem.and_then(|it| CertificateDer::from_pem_slice(&it.0).ok()) else {
         tracing::error!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::labels::{MANAGED_BY, MANAGED_BY_VALUE};
+use backlot_core::platform::Platform;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ObjectMeta, PostParams};
@@ -13,12 +14,13 @@ use crate::pki::PkiError;
 pub(crate) async fn get_or_make<E: From<kube::Error> + From<PkiError>>(
     secrets: Api<Secret>,
     name: &str,
+    platform: &Platform,
     entries: impl FnOnce() -> Result<BTreeMap<String, Vec<u8>>, PkiError>,
 ) -> Result<Secret, E> {
     if let Some(secret) = secrets.get_opt(name).await? {
         return Ok(secret);
     }
-    let secret = Secret {
+    let mut secret = Secret {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
             labels: Some([(MANAGED_BY.to_owned(), MANAGED_BY_VALUE.to_owned())].into()),
@@ -32,6 +34,7 @@ pub(crate) async fn get_or_make<E: From<kube::Error> + From<PkiError>>(
         ),
         ..Secret::default()
     };
+    platform.add_metadata(&mut secret.metadata, "Secret", None);
     Ok(
         match secrets.create(&PostParams::default(), &secret).await {
             Err(kube::Error::Api(status)) if status.code == 409 => secrets.get(name).await?,

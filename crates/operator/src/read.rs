@@ -47,7 +47,11 @@ impl Caches {
         // Where they cannot be listed there are none of ours, and a write says why.
         let lists = ["", &key.namespace].map(|scope| self.tls_routes.first_list(scope));
         let has_routes = lists.contains(&FirstList::Arrived) || lists.contains(&FirstList::Refused);
+        let account_bindings = secrets
+            .iter()
+            .filter(|secret| secret.name_any().ends_with(names::ACCOUNT_ENDING));
         Objects {
+            account_bindings: account_bindings.cloned().collect(),
             tls_routes: has_routes.then(|| of(&self.tls_routes, key)),
             secret: secret(&names::cluster_secret(&key.name)),
             binding: secret(&names::binding_secret(&key.name)),

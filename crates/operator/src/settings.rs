@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use backlot_core::platform::Platform;
 use backlot_core::snapshot::ExposurePolicy;
 use clap::Parser;
 
@@ -38,6 +39,9 @@ pub struct Settings {
     /// How Databases may be reached from outside: the chart's value `exposure` as JSON.
     #[arg(long, env = "BACKLOT_EXPOSURE", default_value = "{}", value_parser = |text: &str| serde_json::from_str::<ExposurePolicy>(text))]
     pub exposure: ExposurePolicy,
+    /// The chart values `podDefaults`, `imagePullSecrets` (names only), `inheritedMetadata` and `allow`, as one JSON object.
+    #[arg(long, env = "BACKLOT_PLATFORM", default_value = "{}", value_parser = |text: &str| serde_json::from_str::<Platform>(text))]
+    pub platform: Platform,
     /// Members serve metrics to who has the certificate in the Secret `backlot-monitor`, which is made if there is none.
     #[arg(long, env = "BACKLOT_MONITOR")]
     pub monitor: bool,

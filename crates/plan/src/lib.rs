@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, Shared, labels};
 use backlot_core::class::{self, Recorded};
+use backlot_core::platform::{Allow, Platform};
 use backlot_core::quantity::{self, show_bytes};
 use backlot_core::snapshot::{
     Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
@@ -214,6 +215,13 @@ async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
 fn permissive_operator() -> OperatorFacts {
     OperatorFacts {
         control_plane: true,
+        platform: Shared::from(Platform {
+            allow: Allow {
+                metadata_keys: vec!["*".to_owned()],
+                priority_classes: vec!["*".to_owned()],
+            },
+            ..Platform::default()
+        }),
         exposure: ExposurePolicy {
             domain: "invalid".to_owned(),
             types: vec![

@@ -43,8 +43,10 @@ spec:
           request.resource.resource == 'databases' && state != null).map(state,
             state.metadata.?labels[?'backlot.dev/verifies'].hasValue())
     # What is to be written, by kind. There is no `object` when deleting, no `oldObject` when creating.
+    # Pods are checked on creation only. The checked fields are immutable, and a pod that was admitted under
+    # earlier chart values must remain patchable.
     - name: pods
-      expression: "request.resource.resource == 'pods' && object != null ? [dyn(object)] : []"
+      expression: "request.resource.resource == 'pods' && request.operation == 'CREATE' ? [dyn(object)] : []"
     - name: secrets
       expression: "request.resource.resource == 'secrets' && object != null ? [dyn(object)] : []"
     - name: services
@@ -118,31 +120,53 @@ spec:
         variables.services.all(service, (!has(service.spec.externalIPs) ||
           oldObject != null && dyn(oldObject).spec.?externalIPs == service.spec.?externalIPs) && service.spec.type in
           {{ toJson (append (ternary .Values.exposure.types list (ne .Values.exposure.domain "")) "ClusterIP") }})
-    - message: The operator's pods share no namespace with their node.
+    - message: The operator's pods share no namespace with their node. Only the Backlot chart value admissionPolicy=false permits it.
       expression: >-
         variables.pods.all(pod, !pod.spec.?hostNetwork.orValue(false) &&
           !pod.spec.?hostPID.orValue(false) && !pod.spec.?hostIPC.orValue(false))
-    - message: The operator's pods have no volumes but claims, Secrets and empty ones.
+    - message: >-
+        The operator's pods have no volumes but claims, Secrets and empty ones. If a webhook injects another volume,
+        add its type to the Backlot chart value allow.volumeTypes, or a token's audience to allow.tokenAudiences.
+      {{- $types := default list .Values.allow.volumeTypes }}
       expression: >-
         variables.pods.all(pod, pod.spec.?volumes.orValue([]).all(volume,
           has(volume.emptyDir) || has(volume.persistentVolumeClaim) || has(volume.secret) ||
+          {{- range $types }}
+          has(volume.{{ . }}) ||
+          {{- end }}
           (has(volume.projected) &&
             volume.projected.sources.all(source, has(source.secret) ||
+              {{- range $types }}
+              has(source.{{ . }}) ||
+              {{- end }}
+              {{- with .Values.allow.tokenAudiences }}
+              source.?serviceAccountToken.?audience.orValue('') in {{ toJson . }} ||
+              {{- end }}
               (pod.spec.?serviceAccountName.orValue('') == 'backlot-mover' &&
                 source.?serviceAccountToken.?audience.orValue('').matches(
                   '^(sts[.]amazonaws[.]com$|api://AzureADTokenExchange$|//iam[.]googleapis[.]com/projects/)'))))))
-    - message: The operator's pods have no service account of their own.
+    - message: >-
+        The operator's pods have no service account of their own.
+        To use another one than default, set the Backlot chart value podDefaults.serviceAccountName.
       expression: >-
         variables.pods.all(pod, (pod.spec.?serviceAccountName.orValue('default') == 'default' ||
+            {{- with .Values.podDefaults.serviceAccountName }}
+            pod.spec.serviceAccountName == '{{ . }}' ||
+            {{- end }}
             (pod.spec.serviceAccountName == 'backlot-mover' &&
               request.namespace == '{{ .Release.Namespace }}')) &&
           !pod.spec.?automountServiceAccountToken.orValue(true))
-    - message: The operator's containers have no privileges.
+    - message: >-
+        The operator's containers have no privileges.
+        For injected containers, see the Backlot chart values allow.capabilities and allow.privilegeEscalation.
       expression: >-
         variables.containers.all(containers, containers.all(container,
+          {{- if not .Values.allow.privilegeEscalation }}
           !container.?securityContext.?allowPrivilegeEscalation.orValue(true) &&
+          {{- end }}
           !container.?securityContext.?privileged.orValue(false) &&
-          !container.?securityContext.?capabilities.?add.hasValue()))
+          container.?securityContext.?capabilities.?add.orValue([]).all(capability,
+            capability in {{ default list .Values.allow.capabilities | toJson }})))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -34,7 +34,7 @@ kind: Deployment
 metadata:
   name: backlot-hub
   namespace: {{ $hub.namespace }}
-  labels: {app.kubernetes.io/name: backlot-hub}
+  {{- include "backlot.metadata" (list $.Values.inheritedMetadata (dict "labels" (dict "app.kubernetes.io/name" "backlot-hub"))) | nindent 2 }}
 spec:
   # A site dials in to one process (docs/adr/0025).
   replicas: 1
@@ -42,13 +42,7 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: backlot-hub}
   template:
-    metadata:
-      labels: {app.kubernetes.io/name: backlot-hub}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8080"}
-    spec:
-      serviceAccountName: backlot-hub
-      {{- include "backlot.pod" . | nindent 6 }}
-      {{- include "backlot.impatient" . | nindent 6 }}
+    {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-hub" "serviceAccount" "backlot-hub" "metrics" true "singleton" true) | nindent 4 }}
       volumes:
         - {name: plugins, emptyDir: {}}
         - {name: settings, configMap: {name: backlot-hub}}
@@ -58,6 +52,7 @@ spec:
           image: {{ $plugin.image }}
           command: {{ toJson $plugin.command }}
           volumeMounts: [{name: plugins, mountPath: /plugins}]
+          {{ include "backlot.resources" (dict "Values" $.Values "own" $hub.resources) }}
           {{ include "backlot.restricted" $ }}
         {{- end }}
       containers:
@@ -90,7 +85,7 @@ spec:
             - {name: settings, mountPath: /settings}
           readinessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 12}
-          resources: {{ toYaml $hub.resources | nindent 12 }}
+          {{ include "backlot.resources" (dict "Values" $.Values "own" $hub.resources) }}
           {{ include "backlot.restricted" . }}
 {{- range $port, $service := dict "api" (dict "enabled" true "type" "ClusterIP") "dial-in" $hub.dialIn "page" $hub.page }}
 {{- if $service.enabled }}
@@ -100,7 +95,7 @@ kind: Service
 metadata:
   name: backlot-{{ eq $port "api" | ternary "hub" $port }}
   namespace: {{ $hub.namespace }}
-  annotations: {{ default dict $service.annotations | toJson }}
+  {{- include "backlot.metadata" (list $.Values.inheritedMetadata (dict "annotations" (default dict $.Values.inheritedMetadata.serviceAnnotations)) $service) | nindent 2 }}
 spec:
   type: {{ $service.type }}
   selector: {app.kubernetes.io/name: backlot-hub}

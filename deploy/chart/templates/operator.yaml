@@ -19,21 +19,14 @@ kind: Deployment
 metadata:
   name: backlot-operator
   namespace: {{ .Release.Namespace }}
-  labels: {app.kubernetes.io/name: backlot-operator, app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}}
+  {{- $labels := dict "app.kubernetes.io/name" "backlot-operator" "app.kubernetes.io/version" .Chart.AppVersion }}
+  {{- include "backlot.metadata" (list $.Values.inheritedMetadata (dict "labels" $labels)) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
   selector:
     matchLabels: {app.kubernetes.io/name: backlot-operator}
   template:
-    metadata:
-      labels: {app.kubernetes.io/name: backlot-operator}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8080"}
-    spec:
-      serviceAccountName: backlot-operator
-      {{- include "backlot.pod" . | nindent 6 }}
-      {{- with .Values.tolerations }}
-      tolerations: {{ toYaml . | nindent 8 }}
-      {{- end }}
+    {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-operator" "serviceAccount" "backlot-operator" "metrics" true) | nindent 4 }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -58,6 +51,8 @@ spec:
             {{- if .Values.controlPlaneNodes }}
             - {name: BACKLOT_CONTROL_PLANE, value: "true"}
             {{- end }}
+            # Kubernetes expands $(NAME) and $$ in environment values.
+            - {name: BACKLOT_PLATFORM, value: {{ include "backlot.platform" . | replace "$" "$$" | quote }}}
             - {name: BACKLOT_EXPOSURE, value: {{ toJson .Values.exposure | quote }}}
             {{- if .Values.metrics.enabled }}
             - {name: BACKLOT_MONITOR, value: "true"}
@@ -75,7 +70,7 @@ spec:
           # A busy node is no reason to restart it.
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          resources: {{ toYaml .Values.resources | nindent 12 }}
+          {{ include "backlot.resources" (dict "Values" $.Values "own" .Values.resources) }}
           {{ include "backlot.restricted" . }}
 ---
 apiVersion: policy/v1

@@ -85,18 +85,16 @@ spec: {policyName: {{ .Release.Namespace }}-backlot-site, validationActions: [De
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: backlot-dial, namespace: {{ .Release.Namespace }}}
+metadata:
+  name: backlot-dial
+  namespace: {{ .Release.Namespace }}
+  {{- include "backlot.metadata" (list $.Values.inheritedMetadata) | nindent 2 }}
 spec:
   replicas: 1
   selector:
     matchLabels: {app.kubernetes.io/name: backlot-dial}
   template:
-    metadata:
-      labels: {app.kubernetes.io/name: backlot-dial}
-    spec:
-      serviceAccountName: backlot-site
-      {{- include "backlot.pod" . | nindent 6 }}
-      {{- include "backlot.impatient" . | nindent 6 }}
+    {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-dial" "serviceAccount" "backlot-site" "singleton" true) | nindent 4 }}
       volumes: [{name: hub, secret: {secretName: {{ quote .Values.site.dialSecret }}}}]
       containers:
         - name: dial
@@ -105,7 +103,7 @@ spec:
           command: [/backlot-hub, dial, /hub]
           env: [{name: BACKLOT_LOG, value: {{ .Values.log | quote }}}]
           volumeMounts: [{name: hub, mountPath: /hub}]
-          resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 128Mi}}
+          {{ include "backlot.resources" (dict "Values" $.Values "own" .Values.site.resources) }}
           {{ include "backlot.restricted" . }}
 {{- end }}
 {{- end }}

@@ -2,11 +2,12 @@
 //! state, its record and the agent's image; the template is never compared with a live pod, so that
 //! a new operator restarts nothing.
 
-use backlot_api::database::{MemberRecord, Revision, Spread};
+use backlot_api::database::{MemberRecord, Placement, Revision, Spread};
 use backlot_api::labels::{
     AGENT, CLUSTER_UID, COMPONENT, INSPECTS, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL,
     REVISION, VERSION,
 };
+use backlot_api::metadata::InheritedMetadata;
 use backlot_api::{Database, DatabaseImageSpec};
 use backlot_standard::layout::{self, env};
 use backlot_standard::verb::Verb;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, Object, member_labels, owner};
 use crate::names;
+use crate::platform::{Platform, PodDraft, Workload};
 use crate::snapshot::{OperatorFacts, UsableImage};
 use crate::wanted::{Wanted, WantedComponent};
 
@@ -43,6 +45,8 @@ pub struct MemberPod<'a> {
     pub is_from_snapshot: bool,
     /// Ordinal of the member whose place it takes.
     pub succeeds: Option<u32>,
+    /// Whether the installation's default node selector applies to it.
+    pub use_default_nodes: bool,
 }
 
 /// The pod of a member.
@@ -55,7 +59,8 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         image,
         memory_bytes,
         cpu_millis,
-        placement: _,
+        cpu_request_millis: _,
+        placement,
         version: _,
         volume_bytes: _,
         restart_ordered: _,
@@ -84,24 +89,29 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         "metadata": {
             "namespace": wanted.namespace,
             "labels": labels,
-            "annotations": {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
             "ownerReferences": owner(wanted),
         },
         "spec": {
             "hostname": name,
             "subdomain": names::members_service(&wanted.name),
-            "automountServiceAccountToken": false,
-            "enableServiceLinks": false,
             "restartPolicy": "Always",
             "terminationGracePeriodSeconds": grace_seconds(wanted),
-            "securityContext": pod_security(wanted.manifest.security.uid.unwrap_or(DEFAULT_UID)),
-            "imagePullSecrets": wanted.pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
             "initContainers": [install(&of.operator.agent_image, &resources)],
             "containers": [engine(wanted, component, of, &resources)],
             "volumes": volumes(wanted, component, name),
         },
     });
-    place(&mut body, of);
+    spread(&mut body, of);
+    let body = of.operator.platform.complete_pod(PodDraft {
+        body,
+        workload: Workload::Member {
+            use_default_nodes: of.use_default_nodes,
+        },
+        uid: wanted.manifest.security.uid.unwrap_or(DEFAULT_UID),
+        pull_secrets: &wanted.pull_secrets,
+        placement,
+        inherited: &wanted.inherited_metadata,
+    });
     Object::new(Kind::Pod, name, body)
 }
 
@@ -121,38 +131,16 @@ pub(crate) fn resources(revision: &Revision) -> Value {
     if revision.cpu_millis > 0 {
         limits["cpu"] = json!(format!("{}m", revision.cpu_millis));
     }
-    json!({"limits": limits, "requests": limits})
-}
-
-pub(crate) fn pod_security(uid: u32) -> Value {
-    json!({
-        "runAsNonRoot": true,
-        "runAsUser": uid,
-        "runAsGroup": uid,
-        "fsGroup": uid,
-        "fsGroupChangePolicy": "OnRootMismatch",
-        "seccompProfile": {"type": "RuntimeDefault"},
-    })
-}
-
-pub(crate) fn container_security() -> Value {
-    json!({"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}})
-}
-
-/// Adds what `spec.placement` says. Labels and annotations of our own stay.
-fn place(pod: &mut Value, of: &MemberPod<'_>) {
-    let (placement, cluster) = (&of.revision.placement, &of.wanted.cluster_uid);
-    for (kind, more) in [
-        ("labels", &placement.pod_labels),
-        ("annotations", &placement.pod_annotations),
-    ] {
-        for (key, value) in more {
-            let place = &mut pod["metadata"][kind][key];
-            if place.is_null() {
-                *place = json!(value);
-            }
-        }
+    let mut requests = limits.clone();
+    if revision.cpu_request_millis > 0 {
+        requests["cpu"] = json!(format!("{}m", revision.cpu_request_millis));
     }
+    json!({"limits": limits, "requests": requests})
+}
+
+/// Adds the rules that spread members over nodes and zones.
+fn spread(pod: &mut Value, of: &MemberPod<'_>) {
+    let (placement, cluster) = (&of.revision.placement, &of.wanted.cluster_uid);
     let alike =
         json!({"matchLabels": {CLUSTER_UID: cluster, COMPONENT: of.component.declared.name}});
     let apart = |selector: &Value| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": selector});
@@ -168,8 +156,6 @@ fn place(pod: &mut Value, of: &MemberPod<'_>) {
             json!([{"key": ORDINAL, "operator": "NotIn", "values": [ordinal.to_string()]}]);
     }
     let spec = &mut pod["spec"];
-    spec["nodeSelector"] = json!(placement.node_selector);
-    spec["tolerations"] = json!(placement.tolerations);
     spec["affinity"] = json!({"podAntiAffinity": avoids});
     spec["topologySpreadConstraints"] = json!([{
         "maxSkew": 1,
@@ -177,14 +163,6 @@ fn place(pod: &mut Value, of: &MemberPod<'_>) {
         "whenUnsatisfiable": if placement.spread == Some(Spread::Zones) { "DoNotSchedule" } else { "ScheduleAnyway" },
         "labelSelector": counted,
     }]);
-    for (field, name) in [
-        ("priorityClassName", &placement.priority_class_name),
-        ("schedulerName", &placement.scheduler_name),
-    ] {
-        if let Some(name) = name {
-            spec[field] = json!(name);
-        }
-    }
 }
 
 fn install(agent_image: &str, resources: &Value) -> Value {
@@ -194,7 +172,6 @@ fn install(agent_image: &str, resources: &Value) -> Value {
         "imagePullPolicy": "IfNotPresent",
         "command": ["/backlot-agent", "install", layout::AGENT_DIR],
         "resources": resources,
-        "securityContext": container_security(),
         "volumeMounts": [{"name": "agent", "mountPath": layout::AGENT_DIR}],
     })
 }
@@ -249,7 +226,6 @@ fn engine(
             "failureThreshold": 6,
         },
         "resources": resources,
-        "securityContext": container_security(),
         "volumeMounts": mounts(wanted, component),
     })
 }
@@ -340,22 +316,19 @@ pub fn inspection_pod(
     identity: &str,
     pull_secrets: &[String],
     agent_image: &str,
+    platform: &Platform,
 ) -> Object {
     let resources = json!({"limits": {"cpu": "200m", "memory": "64Mi"}, "requests": {"cpu": "10m", "memory": "64Mi"}});
     let body = json!({
         "metadata": {
             "namespace": namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE},
-            "annotations": {INSPECTS: image, AGENT: agent_image, "sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
+            "annotations": {INSPECTS: image, AGENT: agent_image},
         },
         "spec": {
-            "automountServiceAccountToken": false,
-            "enableServiceLinks": false,
             "restartPolicy": "Never",
             "activeDeadlineSeconds": 600,
             "terminationGracePeriodSeconds": 0,
-            "securityContext": pod_security(DEFAULT_UID),
-            "imagePullSecrets": pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
             "initContainers": [install(agent_image, &resources)],
             "containers": [{
                 "name": "engine",
@@ -367,7 +340,6 @@ pub fn inspection_pod(
                     {"name": env::CLUSTER_UID, "value": "inspection"},
                 ],
                 "resources": resources,
-                "securityContext": container_security(),
                 "volumeMounts": [
                     {"name": "agent", "mountPath": layout::AGENT_DIR, "readOnly": true},
                     {"name": "identity", "mountPath": layout::IDENTITY_DIR, "readOnly": true},
@@ -383,28 +355,30 @@ pub fn inspection_pod(
             ],
         },
     });
+    let body = platform.complete_pod(PodDraft {
+        body,
+        workload: Workload::Auxiliary,
+        uid: DEFAULT_UID,
+        pull_secrets,
+        placement: &Placement::default(),
+        inherited: &InheritedMetadata::default(),
+    });
     Object::new(Kind::Pod, name, body)
 }
 
 /// A pod in which a person runs `binding.shell` (SPEC §3). It ends by itself after a working day.
-pub fn shell_pod(database: &Database, image: &DatabaseImageSpec) -> Value {
+pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Platform) -> Value {
     let (name, placement) = (database.name_any(), &database.spec.placement);
     let resources = json!({"limits": {"cpu": "1", "memory": "512Mi"}, "requests": {"cpu": "50m", "memory": "128Mi"}});
-    json!({
+    let body = json!({
         "metadata": {
             "generateName": format!("{name}-shell-"),
-            "annotations": {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
             "ownerReferences": Vec::from_iter(database.owner_ref(&())),
         },
         "spec": {
-            "automountServiceAccountToken": false,
-            "enableServiceLinks": false,
             "restartPolicy": "Never",
             "activeDeadlineSeconds": 8 * 3600,
             "terminationGracePeriodSeconds": 0,
-            "securityContext": pod_security(image.manifest.security.uid.unwrap_or(DEFAULT_UID)),
-            "imagePullSecrets": image.image_pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-            "tolerations": placement.tolerations,
             "containers": [{
                 "name": "shell",
                 "image": image.image,
@@ -412,7 +386,6 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec) -> Value {
                 "command": ["sleep", "86400"],
                 "env": [{"name": "HOME", "value": "/tmp"}],
                 "resources": resources,
-                "securityContext": container_security(),
                 "volumeMounts": [{"name": "binding", "mountPath": "/bindings/db", "readOnly": true}, {"name": "tmp", "mountPath": "/tmp"}],
             }],
             "volumes": [
@@ -420,5 +393,18 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec) -> Value {
                 {"name": "tmp", "emptyDir": {"sizeLimit": "256Mi"}},
             ],
         },
+    });
+    platform.complete_pod(PodDraft {
+        body,
+        workload: Workload::Auxiliary,
+        uid: image.manifest.security.uid.unwrap_or(DEFAULT_UID),
+        pull_secrets: &image.image_pull_secrets,
+        // It runs the members' image, so it needs their kind of node.
+        placement: &Placement {
+            node_selector: placement.node_selector.clone(),
+            tolerations: placement.tolerations.clone(),
+            ..Placement::default()
+        },
+        inherited: &database.spec.inherited_metadata,
     })
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use crate::cluster::Group;
 use crate::quantity::show_bytes;
 use crate::snapshot::{Observed, Question};
-use crate::{names, pods, volumes};
+use crate::{homes, names, pods, volumes};
 
 /// Why a member needs other volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,10 +78,6 @@ pub(super) fn out_of_reach(group: &Group<'_>, member: &MemberRecord) -> Option<M
     if wanted.is_empty() || had.all(|it| it.placement.node_selector == *wanted) {
         return None;
     }
-    let labels: Vec<_> = wanted
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
     let claims = claims(group, member);
     let (mut questions, mut is_sure) = (vec![], true);
     for volume in claims
@@ -94,7 +90,7 @@ pub(super) fn out_of_reach(group: &Group<'_>, member: &MemberRecord) -> Option<M
             Some(Observed::Unknown(_)) => is_sure = false,
             None => questions.push(Question::Reach {
                 volume,
-                selector: labels.join(","),
+                selector: homes::label_selector(wanted),
             }),
         }
     }

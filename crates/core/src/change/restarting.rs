@@ -285,7 +285,7 @@ pub(super) fn is_next_pod_taken(group: &Group<'_>, member: &MemberRecord) -> Res
                 let image = group.snapshot.images.get(&revision.image)?;
                 let mut member = member.clone();
                 member.revision = revision.number;
-                Some(objects::member_pod(group, &member, revision, image))
+                Some(objects::member_pod(group, &member, revision, image, true))
             });
             made.map_or(Ok(()), |pod| {
                 Err(Obstacle::Asks(vec![Question::Pod {

@@ -2,13 +2,15 @@
 
 use backlot_api::BackupStore;
 use backlot_api::backup_store::{Mask, PASSWORD};
+use backlot_api::database::Placement;
 use backlot_api::job::{self, Job, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
+use backlot_api::metadata::InheritedMetadata;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::mover::{Mover, Work};
-use crate::build::{container_security, pod_security};
+use crate::platform::{Platform, PodDraft, Workload};
 use crate::snapshot::OperatorFacts;
 
 /// The user of the operator's image.
@@ -27,29 +29,44 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
         Work::Task(task) => spec(&mover.store, task, job, &operator.agent_image),
         Work::Mask(mask, _) => mask_spec(mask, &job),
     };
-    json!({
+    let body = json!({
         "metadata": {
             "name": mover.name,
             "namespace": operator.namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
-            "annotations": annotations(&secret),
+            "annotations": {JOB: secret},
         },
         "spec": spec,
-    })
+    });
+    complete(body, &operator.platform)
 }
 
 /// A pod that prints a store's backups, of a namespace or of all. An administrator makes it, not the operator.
-pub fn listing_pod(store: &BackupStore, namespace: Option<String>, image: &str) -> Value {
+pub fn listing_pod(
+    store: &BackupStore,
+    namespace: Option<String>,
+    image: &str,
+    platform: &Platform,
+) -> Value {
     let (place, task) = (store.spec.place(), Task::List(namespace));
     let from = json!({"fieldPath": format!("metadata.annotations['{JOB}']")});
     let source = json!({"downwardAPI": {"items": [{"path": job::JOB, "fieldRef": from}]}});
     let spec = spec(store, &task, source, image);
-    let annotations = annotations(&json!(Job { place, task }).to_string());
-    json!({"metadata": {"generateName": "list-backups-", "annotations": annotations}, "spec": spec})
+    let annotations = json!({JOB: json!(Job { place, task }).to_string()});
+    let metadata = json!({"generateName": "list-backups-", "annotations": annotations});
+    complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
 
-fn annotations(job: &str) -> Value {
-    json!({JOB: job, "sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"})
+/// Movers run in the operator's namespace, so no setting of a Database applies to them.
+fn complete(body: Value, platform: &Platform) -> Value {
+    platform.complete_pod(PodDraft {
+        body,
+        workload: Workload::Auxiliary,
+        uid: USER,
+        pull_secrets: &[],
+        placement: &Placement::default(),
+        inherited: &InheritedMetadata::default(),
+    })
 }
 
 fn spec(store: &BackupStore, task: &Task, job: Value, image: &str) -> Value {
@@ -111,19 +128,15 @@ fn mask_spec(mask: &Mask, binding: &Value) -> Value {
 fn confined(mut container: Value, volumes: &[Value]) -> Value {
     container["name"] = json!("mover");
     container["imagePullPolicy"] = json!("IfNotPresent");
-    container["securityContext"] = container_security();
     // Threads, and packs in memory with them, are as many as cores.
     container["resources"] = json!({"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}});
     json!({
         "hostname": "mover",
-        "automountServiceAccountToken": false,
-        "enableServiceLinks": false,
         "restartPolicy": "Never",
         // A day is the most that a verb gets.
         "activeDeadlineSeconds": 2 * 86_400,
         // Whatever it is at, it may be killed.
         "terminationGracePeriodSeconds": 0,
-        "securityContext": pod_security(USER),
         "containers": [container],
         "volumes": volumes,
     })

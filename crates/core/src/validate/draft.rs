@@ -41,6 +41,7 @@ pub(super) struct Part<'a> {
     pub(super) members: Given<u32>,
     pub(super) memory: Given<Quantity>,
     pub(super) cpu: Given<Quantity>,
+    pub(super) cpu_request: Given<Quantity>,
     pub(super) storage: Given<Quantity>,
     pub(super) config: BTreeMap<String, Given<String>>,
 }
@@ -146,6 +147,10 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a
         cpu: Given {
             value: Quantity::new(resources.cpu.as_ref(), 0, quantity::millis),
             field: format!("{resources_field}.cpu"),
+        },
+        cpu_request: Given {
+            value: Quantity::new(resources.cpu_request.as_ref(), 0, quantity::millis),
+            field: format!("{resources_field}.cpuRequest"),
         },
         storage: Given {
             value: Quantity::new(size, DEFAULT_STORAGE_BYTES, quantity::bytes),

@@ -18,7 +18,7 @@ fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     (!policy.allows(kind)).then(|| match &*policy.domain {
         "" => "Backlot was installed without a domain for it. Ask for the chart's value exposure.domain".to_owned(),
         _ if policy.types.contains(&kind) => "Backlot was installed without a Gateway. Ask for the chart's value exposure.gateway".to_owned(),
-        _ => format!("this installation allows {:?}", policy.types),
+        _ => format!("this installation allows {:?}. An administrator can add it to the chart value exposure.types", policy.types),
     })
 }
 

@@ -1,8 +1,9 @@
-//! Rules of `spec.placement`.
+//! Rules of `spec.placement` and `spec.inheritedMetadata`.
 
 use k8s_openapi::api::core::v1::Toleration;
 
 use super::draft::Draft;
+use crate::platform::{Allow, is_managed_key};
 use crate::reason::{Refusal, refuse};
 
 /// Taints of the nodes that run Kubernetes itself.
@@ -74,7 +75,8 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
             "PlacementRefused",
             format!(
                 "spec.placement.tolerations[{index}]: {what} refused: members would run on control-plane \
-                 nodes. Name the taints of the nodes that are meant for databases"
+                 nodes. Name the taints of the nodes that are meant for databases, or ask an administrator \
+                 to set the chart value controlPlaneNodes"
             ),
         ))
     };
@@ -102,6 +104,68 @@ const HARMLESS: [&str; 3] = [
     "kubectl.kubernetes.io/default-container",
 ];
 
+const INVALID_ENTRY: &str = "names, and values of labels, are made of letters, digits, -, _ and .";
+
+/// Whether Kubernetes, a network plugin, a mesh or a container runtime (`io.*`) acts on this key.
+fn is_reserved(key: &str) -> bool {
+    let domain = format!(".{}", key.split_once('/').unwrap_or_default().0);
+    let has_reserved_domain = RESERVED
+        .iter()
+        .any(|it| domain.ends_with(&format!(".{it}")));
+    key.starts_with("io.") || has_reserved_domain && !HARMLESS.contains(&key)
+}
+
+/// Why a Database may not set a label or annotation with this key.
+fn key_problem(key: &str, is_restricted: bool, allow: &Allow) -> Option<&'static str> {
+    if !is_label_name(key) {
+        Some(INVALID_ENTRY)
+    } else if is_managed_key(key) {
+        Some("Backlot manages this key. Use another one")
+    } else if is_restricted && !allow.has_metadata_key(key) {
+        Some(
+            "this key is restricted. An administrator can add it to the chart value allow.metadataKeys",
+        )
+    } else {
+        None
+    }
+}
+
+fn label_problem(key: &str, value: &str, allow: &Allow) -> Option<&'static str> {
+    key_problem(key, is_reserved(key), allow).or((!is_label(value)).then_some(INVALID_ENTRY))
+}
+
+/// Every annotation is restricted here: third-party controllers expose Services, clone volumes and copy Secrets
+/// because of annotations in domains that no list could cover.
+pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
+    let inherited = &draft.spec.inherited_metadata;
+    let allow = &draft.snapshot.operator.platform.allow;
+    let mut refusals = vec![];
+    let refusal = |field: &str, key: &str, why: &str| {
+        refuse(
+            "MetadataRefused",
+            format!("spec.inheritedMetadata.{field}: `{key}` refused: {why}"),
+        )
+    };
+    for (key, value) in &inherited.common.labels {
+        let problem = label_problem(key, value, allow);
+        refusals.extend(problem.map(|why| refusal("labels", key, why)));
+    }
+    for (field, annotations) in [
+        ("annotations", &inherited.common.annotations),
+        (
+            "volumeClaimAnnotations",
+            &inherited.volume_claim_annotations,
+        ),
+        ("serviceAnnotations", &inherited.service_annotations),
+    ] {
+        for key in annotations.keys() {
+            let problem = key_problem(key, true, allow);
+            refusals.extend(problem.map(|why| refusal(field, key, why)));
+        }
+    }
+    refusals
+}
+
 /// Who may make a Database may not therefore make any pod.
 pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
     let placement = &draft.spec.placement;
@@ -111,48 +175,28 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
             format!("spec.placement.{field}: `{what}` refused: {why}"),
         )
     };
-    let labels = placement
-        .pod_labels
-        .iter()
-        .map(|(key, value)| ("podLabels", key, is_label(value)));
-    let annotations = placement
-        .pod_annotations
-        .keys()
-        .map(|key| ("podAnnotations", key, true));
+    let allow = &draft.snapshot.operator.platform.allow;
     let mut refusals = vec![];
-    for (field, key, has_good_value) in labels.chain(annotations) {
-        let domain = format!(".{}", key.split_once('/').unwrap_or_default().0);
-        if !is_label_name(key) || !has_good_value {
-            refusals.push(refusal(
-                field,
-                key,
-                "names, and values of labels, are made of letters, digits, -, _ and .",
-            ));
-        } else if key.starts_with("io.") {
-            refusals.push(refusal(field, key, "container runtimes read such names"));
-        } else if RESERVED
-            .iter()
-            .any(|it| domain.ends_with(&format!(".{it}")))
-            && !HARMLESS.contains(&&**key)
-        {
-            refusals.push(refusal(
-                field,
-                key,
-                "its domain is reserved. Use one of your own",
-            ));
-        }
+    for (key, value) in &placement.pod_labels {
+        let problem = label_problem(key, value, allow);
+        refusals.extend(problem.map(|why| refusal("podLabels", key, why)));
+    }
+    for key in placement.pod_annotations.keys() {
+        let problem = key_problem(key, is_reserved(key), allow);
+        refusals.extend(problem.map(|why| refusal("podAnnotations", key, why)));
     }
     let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
     refusals.extend(zone.map(|it| refusal("zoneLabel", it, "no node can have such a label")));
     let priority = placement
         .priority_class_name
         .iter()
-        .filter(|it| it.starts_with("system-"));
+        .filter(|it| it.starts_with("system-") && !allow.has_priority_class(it));
     refusals.extend(priority.map(|it| {
         refusal(
             "priorityClassName",
             it,
-            "it is for Kubernetes itself. Name another PriorityClass",
+            "it is for Kubernetes itself. Name another PriorityClass, or ask an administrator to add it \
+             to the chart value allow.priorityClasses",
         )
     }));
     refusals

@@ -200,6 +200,7 @@ pub(super) fn component(draft: &Draft<'_>, part: &Part<'_>) -> WantedComponent {
             .read
             .unwrap_or(part.component.minimum_memory_bytes),
         cpu_millis: part.cpu.value.read.unwrap_or(0),
+        cpu_request_millis: sizes::distinct_cpu_request(part).unwrap_or(0),
         storage_bytes: part.storage.value.read.unwrap_or(0),
         shrinks_volumes: sizes::is_lowered(draft, part),
         config: config(draft, part),

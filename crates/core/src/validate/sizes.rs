@@ -16,7 +16,7 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
     let given = draft
         .parts
         .iter()
-        .flat_map(|part| [&part.memory, &part.cpu, &part.storage]);
+        .flat_map(|part| [&part.memory, &part.cpu, &part.cpu_request, &part.storage]);
     let unread = given
         .filter(|given| given.value.read.is_none())
         .map(|given| {
@@ -48,6 +48,31 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
         refuse("QuantityRefused", message)
     });
     unread.chain(tiny).chain(slow).collect()
+}
+
+/// The CPU request if it differs from the limit. Spelling out the default must not restart members.
+pub(super) fn distinct_cpu_request(part: &draft::Part<'_>) -> Option<u64> {
+    let request = part.cpu_request.value.read;
+    request.filter(|_| request != part.cpu.value.read)
+}
+
+pub(super) fn cpu_request_is_in_range(draft: &Draft<'_>) -> Vec<Refusal> {
+    let refusal = |part: &draft::Part<'_>| {
+        let Given { value, field } = &part.cpu_request;
+        let (text, request) = (value.typed.as_ref()?, value.read?);
+        let problem = match part.cpu.value.read? {
+            _ if request == 0 => "is zero. Use at least 1m, or remove the field",
+            limit if limit > 0 && request > limit => {
+                "exceeds the limit in cpu. Lower it, or raise or remove cpu"
+            }
+            _ => return None,
+        };
+        Some(refuse(
+            "QuantityRefused",
+            format!("{field}: `{text}` {problem}"),
+        ))
+    };
+    draft.parts.iter().filter_map(refusal).collect()
 }
 
 pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {

@@ -6,6 +6,7 @@ use backlot_api::Shared;
 use backlot_api::database::DeletionPolicy;
 use backlot_core::build;
 use backlot_core::plan::Write;
+use backlot_core::platform::Platform;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -477,6 +478,14 @@ fn kubernetes_knows_every_field_of_what_is_created() {
     let claim = world.objects.claims[0].spec.clone().unwrap();
     assert_eq!(claim.access_modes, Some(vec!["ReadWriteOncePod".into()]));
     let secrets = ["registry".to_owned()];
-    let pod = build::inspection_pod("a", "b", "acme:1", "keys", &secrets, "agent:1");
+    let pod = build::inspection_pod(
+        "a",
+        "b",
+        "acme:1",
+        "keys",
+        &secrets,
+        "agent:1",
+        &Platform::default(),
+    );
     typed::<Pod>(&pod.body);
 }

@@ -25,6 +25,7 @@ mod observed;
 mod ordering;
 mod parts;
 mod planning;
+mod platform;
 mod pods;
 mod protection;
 mod recovering;

@@ -41,6 +41,7 @@ impl Bench {
         server.create(&class).unwrap();
         let connection = server.connect();
         let inspector = Inspector {
+            platform: from(json!({})),
             client: connection.client(),
             namespace: NAMESPACE.to_owned(),
             agent_image: "registry.example/agent:1".to_owned(),
@@ -280,4 +281,23 @@ async fn nothing_that_an_earlier_operator_began_or_refused_for_its_standard_coun
     bench.server.edit_status("", "fake", refuse).unwrap();
     bench.pass().await;
     assert!(json!(bench.pods()).to_string().contains("agent:2"));
+}
+
+#[tokio::test]
+async fn an_inspection_pod_is_replaced_when_pull_secrets_change() {
+    let mut bench = Bench::new();
+    bench.pass().await;
+    bench.inspector.platform = from(json!({"imagePullSecrets": ["regcred"]}));
+    bench.pass().await;
+    assert_eq!(bench.pods(), []);
+    bench.pass().await;
+    let edit = |class: &mut DatabaseClass| class.spec.image_pull_secrets = vec!["own".into()];
+    bench.server.edit("", "fake", edit).unwrap();
+    for _ in 0..3 {
+        bench.pass().await;
+    }
+    assert_eq!(
+        json!(bench.pods())[0]["spec"]["imagePullSecrets"],
+        json!([{"name": "own"}, {"name": "regcred"}])
+    );
 }

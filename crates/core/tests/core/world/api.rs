@@ -216,54 +216,26 @@ impl World {
         self.written
             .push(format!("patch {:?} {}", target.kind, target.name));
         let version = self.next();
-        let is_same = |meta: &ObjectMeta| {
-            meta.uid.as_ref() == Some(&target.uid)
-                && meta.resource_version.as_ref() == Some(&target.resource_version)
-        };
+        let change = (target, patch, version);
         let objects = &mut self.objects;
         match target.kind {
-            Kind::Claim => {
-                if let Some(live) = objects
-                    .claims
-                    .iter_mut()
-                    .find(|claim| is_same(&claim.metadata))
-                {
-                    *live = changed(live, patch, version);
-                }
-            }
-            Kind::Volume => {
-                if let Some(live) = objects
-                    .volumes
-                    .values_mut()
-                    .find(|volume| is_same(&volume.metadata))
-                {
-                    *live = changed(live, patch, version);
-                }
-            }
-            Kind::Secret => {
-                if let Some(live) = objects
-                    .secret
-                    .as_mut()
-                    .filter(|secret| is_same(&secret.metadata))
-                {
-                    *live = changed(live, patch, version);
-                }
-            }
+            Kind::Claim => patch_target(&mut objects.claims, change),
+            Kind::Volume => patch_target(objects.volumes.values_mut(), change),
+            Kind::Secret => patch_target(
+                objects.secret.iter_mut().chain(&mut objects.binding),
+                change,
+            ),
             Kind::Database => {
                 let status = self.database.status.clone();
-                if is_same(&self.database.metadata) {
-                    self.database = changed(&self.database, patch, version);
-                    self.database.status = status;
-                }
+                patch_target([&mut self.database], change);
+                self.database.status = status;
             }
-            Kind::Pod => {
-                if let Some(live) = objects.pods.iter_mut().find(|pod| is_same(&pod.metadata)) {
-                    *live = changed(live, patch, version);
-                }
-            }
-            Kind::Service | Kind::TlsRoute | Kind::Slice | Kind::Budget | Kind::Policy => {
-                panic!("{:?} is never patched", target.kind)
-            }
+            Kind::Pod => patch_target(&mut objects.pods, change),
+            Kind::Service => patch_target(&mut objects.services, change),
+            Kind::TlsRoute => patch_target(objects.tls_routes.iter_mut().flatten(), change),
+            Kind::Slice => patch_target(&mut objects.slices, change),
+            Kind::Budget => patch_target(&mut objects.budgets, change),
+            Kind::Policy => patch_target(&mut objects.policies, change),
         }
     }
 
@@ -495,5 +467,19 @@ fn check_epoch(objects: &backlot_core::snapshot::Objects, object: &Object) {
             "route {} goes back to {after}",
             object.name
         );
+    }
+}
+
+/// Patches the object that has the target's UID and resourceVersion, if there is one.
+fn patch_target<'a, K: kube::Resource + Serialize + DeserializeOwned + 'a>(
+    objects: impl IntoIterator<Item = &'a mut K>,
+    (target, patch, version): (&Target, &Value, u64),
+) {
+    let is_same = |meta: &ObjectMeta| {
+        meta.uid.as_ref() == Some(&target.uid)
+            && meta.resource_version.as_ref() == Some(&target.resource_version)
+    };
+    if let Some(live) = objects.into_iter().find(|object| is_same(object.meta())) {
+        *live = changed(live, patch, version);
     }
 }

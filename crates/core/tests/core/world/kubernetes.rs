@@ -54,6 +54,7 @@ impl World {
     pub(super) fn operator(&self) -> OperatorFacts {
         OperatorFacts {
             exposure: self.exposure.clone(),
+            platform: self.platform.clone(),
             ..operator(self.epoch)
         }
     }

@@ -89,6 +89,7 @@ pub struct World {
     pub disrupted: BTreeSet<String>,
     /// How Databases may be reached from outside.
     pub exposure: backlot_core::snapshot::ExposurePolicy,
+    pub platform: backlot_api::Shared<backlot_core::platform::Platform>,
     /// Epoch of the operator.
     pub epoch: u64,
     /// Operations that were delivered: `member id`.
@@ -133,6 +134,7 @@ impl World {
             unreachable: BTreeSet::new(),
             has_room: true,
             exposure: operator(0).exposure,
+            platform: operator(0).platform,
             full: BTreeMap::new(),
             stopped: vec![],
             engine: Engine::default(),

@@ -114,7 +114,10 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }
-        if plural == "pods" && write.method != Method::DELETE {
+        if plural == "pods"
+            && write.method != Method::DELETE
+            && !updates_inherited_metadata(write.body.as_ref())
+        {
             assert_eq!(write.method, Method::POST, "pod {name} is changed");
         }
         if plural == "persistentvolumes" {
@@ -373,4 +376,14 @@ pub fn check_members(now: &Listing, members: &FakeMembers, most_down: usize) {
             .collect();
         assert!(down.len() <= most_down, "down at the same time: {down:?}");
     }
+}
+
+/// Whether a request changes nothing but metadata, because what the object inherits has changed.
+fn updates_inherited_metadata(body: Option<&serde_json::Value>) -> bool {
+    body.is_some_and(|body| {
+        body.as_object().is_some_and(|fields| fields.len() == 1)
+            && body["metadata"]["annotations"]
+                .get(labels::INHERITED)
+                .is_some()
+    })
 }

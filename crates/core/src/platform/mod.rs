@@ -1,0 +1,57 @@
+//! Installation-wide settings that adapt Backlot to the policies of a cluster (ADR 31).
+//!
+//! Invariant: these settings are not part of a revision, so changing them restarts no running member.
+
+mod metadata;
+mod pod;
+
+use backlot_api::metadata::InheritedMetadata;
+use serde::Deserialize;
+
+pub use metadata::last_inherited;
+pub(crate) use metadata::{is_managed_key, metadata_patch};
+pub use pod::PodDefaults;
+pub(crate) use pod::{PodDraft, Workload};
+
+/// The chart values `podDefaults`, `imagePullSecrets`, `inheritedMetadata` and `allow`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Platform {
+    /// Defaults for every pod.
+    pub pod_defaults: PodDefaults,
+    /// Names of pull Secrets for every pod. They must exist in the pod's namespace.
+    pub image_pull_secrets: Vec<String>,
+    /// Default labels and annotations for every object.
+    pub inherited_metadata: InheritedMetadata,
+    /// Exceptions to the restrictions on Databases.
+    pub allow: Allow,
+}
+
+/// Names that a Database may use although they are restricted. A trailing `*` matches any suffix.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Allow {
+    /// Label and annotation keys.
+    pub metadata_keys: Vec<String>,
+    /// System priority classes.
+    pub priority_classes: Vec<String>,
+}
+
+impl Allow {
+    pub(crate) fn has_metadata_key(&self, key: &str) -> bool {
+        matches_any(&self.metadata_keys, key)
+    }
+
+    pub(crate) fn has_priority_class(&self, name: &str) -> bool {
+        matches_any(&self.priority_classes, name)
+    }
+}
+
+fn matches_any(patterns: &[String], name: &str) -> bool {
+    patterns
+        .iter()
+        .any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == pattern,
+        })
+}

@@ -1,0 +1,248 @@
+//! Pod defaults, CPU requests and the administrator's exceptions.
+
+use backlot_api::job::Task;
+use backlot_core::build;
+use backlot_core::protection::mover::{Mover, Work};
+use backlot_core::protection::{listing_pod, mover_pod};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::scene::read;
+use crate::world::{Shape, World};
+
+fn company() -> Value {
+    json!({
+        "imagePullSecrets": ["regcred"],
+        "inheritedMetadata": {"labels": {"cost-center": "it"}},
+        "podDefaults": {
+            "labels": {"istio.io/dataplane-mode": "none"},
+            "annotations": {"linkerd.io/inject": "enabled"},
+            "nodeSelector": {"pool": "data"},
+            "tolerations": [{"key": "pool", "operator": "Exists"}],
+            "priorityClassName": "high",
+            "serviceAccountName": "databases",
+            "resources": {"requests": {"cpu": "20m"}, "limits": {"cpu": 1}},
+            "omitUserIds": true,
+        },
+    })
+}
+
+fn installed(platform: Value, spec: Value) -> World {
+    let mut world = World::new(Shape::Quorum, spec);
+    world.platform = read(platform);
+    world.settle();
+    world
+}
+
+fn pod(world: &World, name: &str) -> Value {
+    json!(world.objects.pod(name).unwrap())
+}
+
+fn pod_uids(world: &World) -> [Value; 3] {
+    ["orders-0", "orders-1", "orders-2"].map(|name| pod(world, name)["metadata"]["uid"].take())
+}
+
+fn auxiliary_pods(world: &World) -> Vec<Value> {
+    let snapshot = world.snapshot();
+    let store =
+        json!({"metadata": {"name": "s"}, "spec": {"claim": "c", "secret": "s", "namespaces": {}}});
+    let mover = |work| {
+        let mover = Mover {
+            name: "m".into(),
+            job: "j".into(),
+            namespace: "n".into(),
+            store: read(store.clone()),
+            work,
+        };
+        mover_pod(&mover, 1, &snapshot.operator)
+    };
+    let manifest = &snapshot.images.values().next().unwrap().manifest;
+    let image = read(json!({"image": "acme:1", "manifest": manifest, "verbs": []}));
+    vec![
+        mover(Work::Task(Task::Probe)),
+        mover(Work::Task(Task::Archive(vec![]))),
+        mover(Work::Mask(
+            read(json!({"image": "mask", "command": ["mask"]})),
+            [].into(),
+        )),
+        listing_pod(&read(store.clone()), None, "agent:1", &world.platform),
+        build::inspection_pod("a", "b", "acme:1", "keys", &[], "agent:1", &world.platform).body,
+        build::shell_pod(&world.database, &image, &world.platform),
+    ]
+}
+
+#[test]
+fn every_kind_of_pod_receives_the_defaults() {
+    let world = installed(company(), json!({}));
+    let auxiliary = auxiliary_pods(&world)
+        .into_iter()
+        .map(|pod| (pod, json!("1")));
+    for (pod, cpu_limit) in auxiliary.chain([(pod(&world, "orders-0"), Value::Null)]) {
+        let expected = json!({
+            "metadata": {
+                "labels": {"cost-center": "it", "istio.io/dataplane-mode": "none"},
+                "annotations": {"linkerd.io/inject": "enabled", "sidecar.istio.io/inject": "false"},
+            },
+            "spec": {
+                "imagePullSecrets": [{"name": "regcred"}],
+                "nodeSelector": {"pool": "data"},
+                "tolerations": [{"key": "pool"}],
+                "priorityClassName": "high",
+                "serviceAccountName": "databases",
+                "securityContext": {"runAsNonRoot": true, "runAsUser": null, "runAsGroup": null, "fsGroup": null},
+                "containers": [{"resources": {"requests": {"cpu": "20m"}, "limits": {"cpu": cpu_limit}}}],
+            },
+        });
+        assert!(build::covers(&pod, &expected), "{pod}");
+    }
+}
+
+#[test]
+fn a_default_request_removes_only_the_built_in_limit_of_that_resource() {
+    let world = installed(
+        json!({"podDefaults": {"resources": {"requests": {"cpu": 3}}}}),
+        json!({}),
+    );
+    for pod in auxiliary_pods(&world) {
+        let limits = &pod["spec"]["containers"][0]["resources"]["limits"];
+        assert!(
+            limits.get("cpu").is_none() && limits["memory"].is_string(),
+            "{limits}"
+        );
+    }
+}
+
+#[test]
+fn a_database_overrides_the_defaults() {
+    let placement = json!({"nodeSelector": {"disk": "ssd"}, "priorityClassName": "low", "podLabels": {"cost-center": "shop"}});
+    let world = installed(
+        company(),
+        json!({"placement": placement, "resources": {"cpu": "250m"}}),
+    );
+    let pod = pod(&world, "orders-0");
+    assert_eq!(pod["metadata"]["labels"]["cost-center"], "shop");
+    assert_eq!(pod["spec"]["nodeSelector"], json!({"disk": "ssd"}));
+    assert_eq!(pod["spec"]["priorityClassName"], "low");
+    assert_eq!(
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"],
+        "250m"
+    );
+}
+
+#[test]
+fn changed_defaults_replace_only_pods_that_never_started() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    let before = pod_uids(&world);
+    world.platform = read(company());
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(pod_uids(&world), before);
+    assert_eq!(
+        pod(&world, "orders-0")["metadata"]["labels"]["cost-center"],
+        "it"
+    );
+
+    let mut snapshot = world.snapshot();
+    let pending = &mut snapshot.objects.pods[1];
+    pending.status = read(json!({"phase": "Pending"}));
+    let name = pending.name_any();
+    snapshot.agents.remove(&name);
+    let validation = backlot_core::validate::validate(&snapshot);
+    let writes = backlot_core::reconcile::plan(&snapshot, &validation).writes;
+    assert!(
+        matches!(&writes[..], [backlot_core::plan::Write::Delete { target, .. }] if target.name == name),
+        "{writes:?}"
+    );
+}
+
+#[test]
+fn a_new_default_node_selector_does_not_separate_a_member_from_its_volume() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.unreachable.extend(world.volume_name("orders-1"));
+    world.platform = read(company());
+    world.edit(json!({"placement": {"podLabels": {"restart": "1"}}}));
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(
+        pod(&world, "orders-0")["spec"]["nodeSelector"]["pool"],
+        "data"
+    );
+    assert_eq!(
+        pod(&world, "orders-1")["spec"]["nodeSelector"]["pool"],
+        Value::Null
+    );
+}
+
+#[test]
+fn a_pull_error_names_the_secrets_and_their_namespace() {
+    let pod = read(json!({
+        "metadata": {"namespace": "shop"},
+        "spec": {"imagePullSecrets": [{"name": "regcred"}]},
+        "status": {"initContainerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull", "message": "401"}}}]},
+    }));
+    assert_eq!(
+        backlot_core::pods::trouble(&pod).unwrap(),
+        "ErrImagePull: 401. Check that each pull Secret (regcred) exists in namespace shop and is valid"
+    );
+}
+
+#[test]
+fn a_cpu_request_needs_no_limit_and_cannot_exceed_one() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.edit(json!({"resources": {"cpuRequest": "250m"}}));
+    world.settle();
+    let resources = &pod(&world, "orders-0")["spec"]["containers"][0]["resources"];
+    assert_eq!(resources["requests"]["cpu"], "250m");
+    assert_eq!(resources["limits"]["cpu"], Value::Null);
+    world.edit(json!({"resources": {"cpu": "100m"}}));
+    assert!(world.refusals()[0].contains("cpuRequest: `250m` exceeds the limit"));
+}
+
+#[test]
+fn each_restriction_names_the_value_that_lifts_it() {
+    for (spec, value, pattern) in [
+        (
+            json!({"placement": {"podLabels": {"istio.io/dataplane-mode": "none"}}}),
+            "metadataKeys",
+            "istio.io/*",
+        ),
+        (
+            json!({"placement": {"podAnnotations": {"k8s.v1.cni.cncf.io/networks": "a"}}}),
+            "metadataKeys",
+            "k8s.v1.cni.cncf.io/networks",
+        ),
+        (
+            json!({"placement": {"podAnnotations": {"io.runtime": "a"}}}),
+            "metadataKeys",
+            "io.runtime",
+        ),
+        (
+            json!({"inheritedMetadata": {"serviceAnnotations": {"lb.example/public": "a"}}}),
+            "metadataKeys",
+            "lb.example/*",
+        ),
+        (
+            json!({"placement": {"priorityClassName": "system-node-critical"}}),
+            "priorityClasses",
+            "system-*",
+        ),
+    ] {
+        let mut world = World::new(Shape::Quorum, spec);
+        assert!(
+            world.refusals()[0].ends_with(&format!("allow.{value}")),
+            "{pattern}"
+        );
+        world.platform = read(json!({"allow": {value: [pattern]}}));
+        assert!(world.refusals().is_empty(), "{pattern}");
+    }
+}
+
+#[test]
+fn no_exception_opens_the_keys_that_backlot_manages() {
+    for key in ["backlot.dev/cluster-uid", "kubernetes.io/service-name"] {
+        let mut world = World::new(
+            Shape::Quorum,
+            json!({"inheritedMetadata": {"labels": {key: "other"}}}),
+        );
+        world.platform = read(json!({"allow": {"metadataKeys": ["*"]}}));
+        assert!(world.refusals()[0].contains("Backlot manages this key"));
+    }
+}
