@@ -60,7 +60,7 @@ pub fn with_workstation(name: &str, test: impl FnOnce(&Workstation) -> Result<()
     down(&cluster)?;
     let outcome = Workstation::new(&cluster).and_then(|workstation| {
         test(&workstation).inspect_err(|_| {
-            for kinds in ["events", "pods", "backlot"] {
+            for kinds in ["events", "pods", "databaseclasses,databases,backups"] {
                 let _ = workstation
                     .kubectl("default")
                     .command(&["get", kinds, "-A"])

@@ -26,6 +26,7 @@ const RECORDS: u32 = 100;
 
 /// Arguments of `demo`.
 #[derive(clap::Args, Debug)]
+#[group(id = "demo")]
 pub struct Arguments {
     /// The cluster to run on.
     #[arg(long, env = "CLUSTER", default_value = "local")]
