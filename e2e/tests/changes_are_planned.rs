@@ -64,8 +64,11 @@ fn resize(load: &Load) -> Result<()> {
         )?;
         ensure!(quota.starts_with("70000"), "{member} has {quota}");
     }
+    // Before Kubernetes 1.33, the operator must fall back to replacing the pods.
+    let resources = database.kubectl.run(&["get", "--raw=/api/v1"])?;
+    let resizes_in_place = takes(Resource::Cpu) && resources.contains("pods/resize");
     ensure!(
-        (load.containers()? == before) == takes(Resource::Cpu),
+        (load.containers()? == before) == resizes_in_place,
         "who restarts is not as the manifest says"
     );
     Ok(())

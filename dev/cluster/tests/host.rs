@@ -169,8 +169,14 @@ fn other_clusters_need_neither_root_nor_go_nor_linux() {
     for name in ["kubectl", "helm", "kind", "docker"] {
         host.program(name, "echo from PATH");
     }
+    assert_mentions(
+        &host.run("CLUSTER=current dev/preflight").1,
+        &["set REGISTRY"],
+    );
     for provider in ["current", "kind"] {
-        let (passed, output) = host.run(&format!("CLUSTER={provider} dev/preflight cluster"));
+        let (passed, output) = host.run(&format!(
+            "CLUSTER={provider} REGISTRY=a.example dev/preflight cluster images"
+        ));
         assert!(passed && !output.contains("sysctl"), "{output}");
         let mut cluster = host.command(env!("CARGO_BIN_EXE_backlot-dev-cluster"));
         cluster
@@ -200,4 +206,24 @@ fn installing_packages_starts_no_service_and_restores_the_policy() {
     host.file("usr/sbin/policy-rc.d", "# the administrator's");
     host.run("dev/install-packages server");
     assert_eq!(fs::read_to_string(policy).unwrap(), "# the administrator's");
+}
+
+#[test]
+fn every_package_that_the_code_installs_is_announced() {
+    let listed = fs::read_to_string(checkout().join("dev/prerequisites.txt")).unwrap();
+    let mut grep = Command::new("grep");
+    grep.args([
+        "-rhzoP",
+        r"packages::ensure\(&\[[^]]*",
+        "xtask/src",
+        "e2e",
+        "dev/cluster/src",
+    ]);
+    let calls = capture(grep.current_dir(checkout())).unwrap();
+    for name in calls.split('"').skip(1).step_by(2) {
+        assert!(
+            listed.split_whitespace().any(|word| word == name),
+            "add {name} to dev/prerequisites.txt"
+        );
+    }
 }
