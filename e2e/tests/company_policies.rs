@@ -237,8 +237,8 @@ fn wrong_values_are_reported_and_corrected(
     ))?;
     let mut manifest = database.manifest(1);
     manifest["spec"]["resources"]["cpuRequest"] = json!("100m");
-    manifest["spec"]["placement"] = json!({"podLabels": {"istio.io/dataplane-mode": "none"}});
-    manifest["spec"]["inheritedMetadata"] = json!({"labels": {"cost-center": "shop"}});
+    manifest["spec"]["inheritedMetadata"] =
+        json!({"labels": {"cost-center": "shop", "istio.io/dataplane-mode": "none"}});
     kubectl.apply(&manifest.to_string())?;
     wait_for_status(kubectl, "database", "db", "allow.volumeTypes")?;
 
