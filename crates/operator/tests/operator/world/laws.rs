@@ -114,10 +114,8 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }
-        if plural == "pods"
-            && write.method != Method::DELETE
-            && !updates_inherited_metadata(write.body.as_ref())
-        {
+        let is_inheritance = updates_inherited_metadata(write.body.as_ref());
+        if plural == "pods" && write.method != Method::DELETE && !is_inheritance {
             assert_eq!(write.method, Method::POST, "pod {name} is changed");
         }
         if plural == "persistentvolumes" {
