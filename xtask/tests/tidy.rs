@@ -83,30 +83,13 @@ const ENGINES_ALLOWED: &[&str] = &[
 
 /// Places that exist on somebody's machine only, hosts that are a machine's configuration, and
 /// words that say nothing here.
-const FORBIDDEN: &[&str] = &[
-    "/home/",
-    "/root/",
-    "/Users/",
-    "/work/",
-    "/tmp/brief",
-    "crates.io/",
-    "static.crates.io",
-    "proxy.golang.org",
-    "registry.npmjs.org",
-    "pypi.org",
-    "files.pythonhosted.org",
-    "repo1.maven.org",
-    "repo.maven.apache.org",
-    "anaconda.org",
-    "anaconda.com",
-    "prefix.dev",
-    "deb.debian.org",
-    "security.debian.org",
-    "TODO",
-    "FIXME",
-    "XXX",
-    "HACK",
-];
+const FORBIDDEN: &str = "
+    /home/ /root/ /Users/ /work/ /tmp/brief
+    crates.io/ static.crates.io proxy.golang.org registry.npmjs.org pypi.org files.pythonhosted.org
+    repo1.maven.org repo.maven.apache.org deb.debian.org security.debian.org
+    anaconda.org anaconda.com prefix.dev
+    TODO FIXME XXX HACK
+";
 
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: &str = "util utils common helper helpers manager misc";
@@ -284,7 +267,7 @@ fn no_word_or_path_that_does_not_belong() {
     for (name, text) in texts().filter(|(name, _)| name != "xtask/tests/tidy.rs") {
         for (number, line) in text.lines().enumerate() {
             let found = FORBIDDEN
-                .iter()
+                .split_whitespace()
                 .filter(|word| contains_at_word_start(line, word));
             findings.extend(found.map(|word| format!("{name}:{}: {word}", number + 1)));
         }
