@@ -44,7 +44,7 @@ pub(crate) async fn keep(client: Client) -> Result<Ports> {
                     for_proxy.send_replace(front_proxy);
                 }
                 Err(error) => {
-                    tracing::warn!(error = describe(&*error), "certificates stay as they are")
+                    tracing::warn!(error = describe(&*error), "certificates stay as they are");
                 }
             }
         }

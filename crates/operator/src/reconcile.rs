@@ -102,11 +102,13 @@ pub async fn reconcile<A: Agents>(
         && is_ready(&snapshot.database)
         && !waits;
     // Writes status.
-    let recorded = record(&operator.client, &stored, &snapshot.database, plan).await;
-    if recorded.is_err() {
-        report_outcome(operator, &stored, &WriteOutcome::of(&recorded)).await?;
-    }
-    let recorded = recorded?;
+    let recorded = Box::pin(record_or_report(
+        operator,
+        &stored,
+        &snapshot.database,
+        plan,
+    ))
+    .await?;
     if recorded.database().resource_version() != stored.resource_version() {
         operator.memory(key, |memory| memory.told = Some(Instant::now()));
         if is_final {
@@ -123,6 +125,20 @@ pub async fn reconcile<A: Agents>(
     let rest = if is_settled { settled(key) } else { UNSETTLED };
     let rest = recorded.plan().due.map_or(rest, |due| rest.min(until(due)));
     Ok(again.or(Some(rest)))
+}
+
+/// Writes the status, and reports if Kubernetes rejects it.
+async fn record_or_report<A>(
+    operator: &Operator<A>,
+    stored: &Database,
+    decided: &Database,
+    plan: Plan,
+) -> Result<Recorded, Box<kube::Error>> {
+    let recorded = record(&operator.client, stored, decided, plan).await;
+    if recorded.is_err() {
+        report_outcome(operator, stored, &WriteOutcome::of(&recorded)).await?;
+    }
+    recorded
 }
 
 async fn report_outcome<A>(

@@ -317,7 +317,7 @@ fn add_snapshot(world: &World) {
 fn add_schedule(world: &World) {
     add_store(world);
     world.edit(|it| {
-        it.spec.backup = from(json!({"store": "it", "schedule": "0 2 * * *", "logArchive": true}))
+        it.spec.backup = from(json!({"store": "it", "schedule": "0 2 * * *", "logArchive": true}));
     });
 }
 
