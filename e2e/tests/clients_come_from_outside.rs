@@ -15,10 +15,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn a_client_outside_connects_by_name_before_during_and_after_a_failover() -> Result<()> {
-    for profile in profiles()?
-        .iter()
-        .filter(|it| it.offers.discovery != Some(Told::Name))
-    {
+    for profile in profiles()?.iter().filter(|it| it.can_be_exposed()) {
         let Some(scene) = scene(&format!("outside-{}", profile.class))? else {
             return Ok(());
         };

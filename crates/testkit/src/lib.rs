@@ -8,3 +8,4 @@ pub mod api_server;
 pub mod fake_agent;
 pub mod fault;
 pub mod simulated;
+pub mod sweep;

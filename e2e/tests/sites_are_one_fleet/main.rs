@@ -53,7 +53,7 @@ const STEPS: [(&str, Step); 12] = [
 #[test]
 fn all_sites_are_seen_and_changed_through_one_hub() -> Result<()> {
     let Ok(cluster) = std::env::var(CLUSTER) else {
-        println!("skipped: {CLUSTER} is not set; run `make e2e-fleet`");
+        println!("skipped: {CLUSTER} is not set; run `make qualify ONLY=sites_are_one_fleet`");
         return Ok(());
     };
     // The hub knows no type, so one is enough.

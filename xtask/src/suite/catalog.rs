@@ -116,7 +116,7 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
     ),
     (
         "simulation/sweeps",
-        r#"BACKLOT_SWEEP=full "$XTASK" unit --profile sweep"#,
+        r#"BACKLOT_SWEEP=full ELECTION_SEEDS=10000 "$XTASK" unit --profile qualify"#,
         &["crates .config dev/images"],
     ),
     (

@@ -26,7 +26,7 @@ const LIMITS: Limits = Limits {
 /// Runs everything that continuous integration requires, and prints the duration of each stage.
 pub fn run() -> Result<()> {
     timed("compile", crate::cargo::build_tests)?;
-    timed("unit tests", || check::unit(&[]))?;
+    timed("unit tests", || check::unit(&["--profile=ci".to_owned()]))?;
     // Jobs mostly wait for pods, so the lints get the idle processor time.
     let mut lint = crate::cargo::command("nice");
     lint.arg("-n19").arg(crate::cargo::xtask()?).arg("lint");

@@ -110,7 +110,8 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
     let is_late =
         since.is_some_and(|since| group.snapshot.now.as_second() > since + PATIENCE_SECONDS);
     let (memory, cpu) = asked.unwrap_or_default();
-    if is_late || memory > wanted.memory_bytes || cpu > wanted.cpu_millis {
+    let is_unsupported = runs == BETWEEN_REVISIONS && lacks_in_place_resize(pod);
+    if is_late || is_unsupported || memory > wanted.memory_bytes || cpu > wanted.cpu_millis {
         let message = format!("{name} did not get it while it runs, and waits for a new pod");
         plan.events
             .extend((runs == BETWEEN_REVISIONS).then_some(Event {
@@ -126,6 +127,14 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
         plan.writes.push(Write::Resize { target, resources });
     }
     Some(())
+}
+
+/// A kubelet reports a container's resources only if it can resize it (by default, from 1.33).
+fn lacks_in_place_resize(pod: &Pod) -> bool {
+    pod.status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten())
+        .any(|container| container.name == "engine" && container.resources.is_none())
 }
 
 /// Bytes of memory and thousandths of a core.

@@ -78,3 +78,17 @@ fn a_member_whose_update_was_put_off_gets_it_later() {
     (group.changes, group.members[1].revision) = (vec![], group.revision);
     all_have(&mut world, 2, 1);
 }
+
+#[test]
+fn without_in_place_resize_pods_are_replaced_without_waiting() {
+    let mut world = ready(&[Resource::Cpu]);
+    world.has_room = false;
+    for pod in &mut world.objects.pods {
+        let containers = json!([{"name": "engine", "state": {"running": {}}}]);
+        pod.status.as_mut().unwrap().container_statuses =
+            serde_json::from_value(containers).unwrap();
+    }
+    world.edit(json!({"resources": {"cpu": 2}}));
+    all_have(&mut world, 2, 1);
+    assert_eq!(world.stopped, ["orders-1", "orders-2", "orders-0"]);
+}

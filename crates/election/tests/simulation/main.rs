@@ -2,7 +2,7 @@
 //! life, and the same seed is the same life again.
 //!
 //! ```text
-//! cargo test -p backlot-election --test simulation                        # ten thousand lives
+//! cargo test -p backlot-election --test simulation                        # 1,000 seeds; `make qualify` runs 10,000
 //! ELECTION_SEEDS=1000000 cargo test --profile soak -p backlot-election --test simulation
 //! ELECTION_FIRST=1000000 …                                                # others than the first
 //! ELECTION_SEED=17 cargo test -p backlot-election --test simulation -- --nocapture   # one, told step by step
@@ -42,7 +42,7 @@ fn no_life_loses_a_confirmed_write_or_has_two_leaders() {
         World::new(seed, true).live();
         return;
     }
-    let lives = from_env("ELECTION_SEEDS").unwrap_or(10_000);
+    let lives = from_env("ELECTION_SEEDS").unwrap_or(1_000);
     let first = from_env("ELECTION_FIRST").unwrap_or(0);
     let all = ENDED_BADLY.iter().copied().chain(first..first + lives);
     let seeds: Vec<u64> = all.collect();

@@ -1,4 +1,4 @@
-//! What the page refuses. What people do with it is tested in a browser, by `make e2e-fleet`.
+//! What the page refuses. What people do with it is tested in a browser, by `make qualify ONLY=sites_are_one_fleet`.
 
 use axum::Router;
 use backlot_testkit::fault::{Fault, When};

@@ -1,4 +1,4 @@
-//! With programs of others, which `make store-test` provides: restic, and servers that speak the protocols of S3, GCS and Azure.
+//! With programs of others, which `dev/test-object-stores` provides: restic, and servers that speak the protocols of S3, GCS and Azure.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -11,6 +11,7 @@ use backlot_kubeio::controller::Controller as _;
 use backlot_operator::accounts::Accounts;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
+use backlot_testkit::sweep::sample;
 use backlot_testkit::fake_agent::FakeImage;
 use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
@@ -157,7 +158,7 @@ impl Life {
 async fn an_account_is_made_copied_rotated_and_dropped_whichever_write_fails() {
     let writes = Life::new((0, Fault::Conflict)).await.run().await;
     assert!(writes > 10, "{writes}");
-    for write in 1..=writes {
+    for write in sample(1..=writes) {
         for fault in [Fault::CrashAfter, Fault::Conflict] {
             Life::new((write, fault)).await.run().await;
         }

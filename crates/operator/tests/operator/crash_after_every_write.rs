@@ -4,6 +4,7 @@
 use backlot_api::Database;
 use backlot_api::database::DeletionPolicy;
 use backlot_standard::manifest::Elections;
+use backlot_testkit::sweep::sample;
 use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use kube::ResourceExt;
@@ -102,8 +103,8 @@ impl Scenario {
         let calls = agents.calls();
         println!("{requests} requests, {writes} of them writes; {calls} calls of agents");
         assert!(writes > 0);
-        let mut reached = 0;
-        for write in 1..=writes {
+        let (mut tried, mut reached) = (0, 0);
+        for write in sample(1..=writes) {
             println!("crash after write {write} of {writes}");
             world = self.again(world).await;
             let crash = |world: &mut World| {
@@ -113,13 +114,14 @@ impl Scenario {
             };
             let (crashes, end) = self.run(&mut world, crash).await;
             assert_eq!(end, wanted);
+            tried += 1;
             reached += u64::from(crashes);
         }
         // The way there again may be one write shorter, when an event is told another time.
-        assert!(reached + 2 > writes, "{reached} crashes at {writes} writes");
+        assert!(reached + 2 > tried, "{reached} crashes at {tried} writes");
         // Neighbours are alike: each third call, and each third request, which fail in all ways in
         // turn.
-        for call in (1..=calls).step_by(3) {
+        for call in sample((1..=calls).step_by(3)) {
             println!("crash after call {call} of {calls}");
             world = self.again(world).await;
             assert_eq!(
@@ -129,7 +131,7 @@ impl Scenario {
                 wanted
             );
         }
-        for (request, fault) in (1..=requests).step_by(3).zip(FAULTS.iter().cycle()) {
+        for (request, fault) in sample((1..=requests).step_by(3).zip(FAULTS.iter().cycle())) {
             println!("{fault:?} at request {request} of {requests}");
             world = self.again(world).await;
             let fail = |world: &mut World| world.connection.inject(When::Request(request), *fault);
