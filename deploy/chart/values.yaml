@@ -37,6 +37,8 @@ allow:
   metadataKeys: []
   # system-* PriorityClasses that Databases may use.
   priorityClasses: []
+  # Changing podDefaults.omitUserIds while Databases exist. Some engines do not start with another user ID.
+  userIdChange: false
   # The remaining values relax the admission policy for webhooks that modify the operator's pods.
   # Volume types and projected volume sources, such as configMap, downwardAPI or csi.
   volumeTypes: []

@@ -55,7 +55,12 @@ pub fn with_workstation(name: &str, test: impl FnOnce(&Workstation) -> Result<()
         println!("skipped: {XTASK} is not set; run `make qualify`");
         return Ok(());
     }
-    let cluster = Layout::new(name)?;
+    // `xtask` removes the cluster that it names if the test is killed.
+    let cluster = Layout::new(
+        std::env::var(crate::cluster::CLUSTER)
+            .as_deref()
+            .unwrap_or(name),
+    )?;
     // An interrupted run may have left one.
     down(&cluster)?;
     let outcome = Workstation::new(&cluster).and_then(|workstation| {

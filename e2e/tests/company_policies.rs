@@ -49,10 +49,11 @@ fn every_kind_of_pod_runs_under_company_policies() -> Result<()> {
         .and_then(|()| chart_pods_are_admitted(&scene))
         .and_then(|()| wrong_values_are_reported_and_corrected(&database, &store, &client_image))
         .and_then(|()| auxiliary_pods_run(&database, &store, &client_image))
+        .and_then(|()| user_id_change_is_refused())
         .and_then(|()| metadata(&database, "pod", "db-0"));
     let removed = remove_policies(&scene);
     upgrade(&format!(
-        "--reset-values --values {}",
+        "--reset-values --set allow.userIdChange=true --values {}",
         original_values.display()
     ))?;
     let pod_before = outcome?;
@@ -99,6 +100,16 @@ fn wait_for_status(kubectl: &Kubectl, kind: &str, name: &str, text: &str) -> Res
             Ok(Some(()))
         },
     )
+}
+
+fn user_id_change_is_refused() -> Result<()> {
+    let result =
+        helm("upgrade backlot deploy/chart --reuse-values --set podDefaults.omitUserIds=false");
+    ensure!(
+        result.is_err_and(|error| format!("{error:#}").contains("may not start again")),
+        "the user ID of an existing Database was changed"
+    );
+    Ok(())
 }
 
 fn invalid_values_are_rejected() -> Result<()> {

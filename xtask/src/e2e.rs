@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use backlot_dev_cluster::process::passed_through;
 use backlot_dev_cluster::{Layout, Options, cache, down, up};
 use backlot_e2e::cluster::{CLUSTER, TYPES, XTASK};
@@ -20,7 +20,7 @@ pub struct Arguments {
     #[command(flatten)]
     types: Types,
     /// Name of a file in e2e/tests, such as `bad_input`. Can be repeated.
-    #[arg(long = "scenario", alias = "promise", default_value = "smoke")]
+    #[arg(long = "scenario", default_value = "smoke")]
     scenarios: Vec<String>,
 }
 
@@ -119,7 +119,16 @@ fn test(arguments: &Arguments, cluster: &Layout) -> Result<()> {
     cargo.env(CLUSTER, &cluster.name);
     cargo.env(XTASK, crate::cargo::xtask()?);
     let has_own_cluster = |name: &String| matches!(scope(name), Scope::OwnCluster);
-    if !arguments.scenarios.iter().all(has_own_cluster) {
+    if let Some(name) = arguments
+        .scenarios
+        .iter()
+        .find(|name| has_own_cluster(name))
+    {
+        ensure!(
+            arguments.cluster.is_none() && arguments.scenarios.len() == 1,
+            "scenario {name} creates and removes its own cluster; run it alone and without --cluster"
+        );
+    } else {
         up(cluster, Options::default())?;
         install(cluster, &arguments.types)?;
         cargo.envs(cluster.environment());

@@ -10,10 +10,10 @@ mod e2e;
 mod image;
 mod install;
 mod mutants;
-mod suite;
 mod parallel;
 mod push;
 mod sign;
+mod suite;
 
 use std::process::ExitCode;
 

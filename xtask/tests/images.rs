@@ -10,11 +10,7 @@ const LINES: usize = 600;
 const TOLD: &str = "The folder has ";
 const COLUMNS: usize = 100;
 /// Generated, the same in all images, or in the place of an engine that cannot be had.
-const NOT_COUNTED: &[&str] = &[
-    "db/lib/sdk.sh",
-    "db/lib/sdk.py",
-    "test/stand-in/",
-];
+const NOT_COUNTED: &[&str] = &["db/lib/sdk.sh", "db/lib/sdk.py", "test/stand-in/"];
 
 #[test]
 fn images_are_short_and_so_are_their_lines() {

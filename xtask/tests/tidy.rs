@@ -78,11 +78,11 @@ const ENGINES_ALLOWED: &[&str] = &[
     "standard/appendix-b.md",
     "README.md",
     "CHANGELOG.md",
+    "qualification.jsonl",
     BASELINE,
 ];
 
-/// Places that exist on somebody's machine only, hosts that are a machine's configuration, and
-/// words that say nothing here.
+/// Machine-specific paths, package registry hosts, and markers of unfinished work.
 const FORBIDDEN: &str = "
     /home/ /root/ /Users/ /work/ /tmp/brief
     crates.io/ static.crates.io proxy.golang.org registry.npmjs.org pypi.org files.pythonhosted.org
@@ -502,7 +502,7 @@ fn compare_with_baseline(over: &BTreeMap<String, usize>) {
     } else {
         assert_eq!(
             allowed, *over,
-            "{BASELINE} can shrink. Run: UPDATE_GENERATED=1 cargo test -p xtask --test tidy"
+            "{BASELINE} can shrink. Run: UPDATE_GENERATED=1 cargo test --test tidy"
         );
     }
 }

@@ -41,7 +41,7 @@ pub const EXPOSED: &str = "backlot.dev/exposed";
 pub const FINALIZER: &str = "backlot.dev/delete-volumes";
 /// On an inspection pod: the image it looks at.
 pub const INSPECTS: &str = "backlot.dev/inspects";
-/// On an inspection pod: the image of its agent.
+/// On a pod: the operator image that it was created with.
 pub const AGENT: &str = "backlot.dev/agent";
 /// On a pod: the revision of its group's record that it was made from.
 pub const REVISION: &str = "backlot.dev/revision";

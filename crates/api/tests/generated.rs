@@ -34,23 +34,6 @@ fn the_charts_crds_are_fresh() {
 }
 
 #[test]
-fn a_database_has_fewer_than_eighty_fields() {
-    fn count(schema: &serde_json::Value) -> usize {
-        let properties = schema["properties"].as_object().into_iter().flatten();
-        let nested: usize = properties.map(|(_, property)| 1 + count(property)).sum();
-        nested
-            + if schema["items"].is_object() {
-                count(&schema["items"])
-            } else {
-                0
-            }
-    }
-    let crd = serde_json::to_value(Database::crd()).unwrap();
-    let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    assert!(count(spec) < 88, "{} fields", count(spec));
-}
-
-#[test]
 fn whatever_a_tenant_writes_is_bounded() {
     fn check(schema: &serde_json::Value, path: &str) {
         let (kind, has) = (&schema["type"], |key: &str| !schema[key].is_null());

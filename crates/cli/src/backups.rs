@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use backlot_api::backup::BackupSpec;
 use backlot_api::job::{Listed, Outcome};
 use backlot_api::{Backup, BackupStore};
+use backlot_core::pods::{MOVER_CONTAINER, has_mover_ended, termination};
 use backlot_core::protection::listing_pod;
 use clap::Args;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -94,12 +95,12 @@ pub async fn list(client: Client, question: Question) -> Result<()> {
 async fn print(pods: &Api<Pod>, name: &str) -> Result<()> {
     let start = Instant::now();
     let ended = loop {
-        let status = pods.get(name).await?.status.unwrap_or_default();
+        let pod = pods.get(name).await?;
+        if has_mover_ended(&pod) {
+            break termination(&pod, MOVER_CONTAINER).and_then(|it| it.message.clone());
+        }
+        let status = pod.status.unwrap_or_default();
         match status.phase.as_deref() {
-            Some("Succeeded" | "Failed") => {
-                let mut containers = status.container_statuses.into_iter().flatten();
-                break containers.find_map(|it| it.state?.terminated?.message);
-            }
             Some("Pending") if start.elapsed() > START => {
                 let said = status
                     .conditions
@@ -111,7 +112,11 @@ async fn print(pods: &Api<Pod>, name: &str) -> Result<()> {
             _ => sleep(LOOK).await,
         }
     };
-    let log = pods.logs(name, &LogParams::default()).await?;
+    let of_mover = LogParams {
+        container: Some(MOVER_CONTAINER.to_owned()),
+        ..LogParams::default()
+    };
+    let log = pods.logs(name, &of_mover).await?;
     let listed = log
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok());

@@ -29,7 +29,7 @@ pub struct Arguments {
     operator_namespace: String,
     /// Arguments for the shell, after `--`.
     #[arg(last = true)]
-    arguments: Vec<String>,
+    shell_args: Vec<String>,
 }
 
 /// Runs the shell, and removes its pod.
@@ -39,7 +39,7 @@ pub async fn connect(
     Arguments {
         named,
         operator_namespace,
-        arguments,
+        shell_args,
     }: Arguments,
     limit: Duration,
 ) -> Result<()> {
@@ -71,7 +71,7 @@ pub async fn connect(
         };
         let exec = ["exec", terminal, &pod, "-c", "shell", "--"].into_iter();
         let exec: Vec<_> = exec
-            .chain(shell.iter().chain(&arguments).map(String::as_str))
+            .chain(shell.iter().chain(&shell_args).map(String::as_str))
             .collect();
         kubectl.pass(named.namespace.as_deref(), &exec).await
     };

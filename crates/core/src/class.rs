@@ -16,8 +16,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 use serde_json::Value;
 
+use crate::conditions::{self, Conditions as _};
 use crate::founding_record::FoundingRecord;
-use crate::health::{self, Conditions as _};
 use crate::reason::counted;
 use crate::snapshot::{ImageFacts, UsableImage, annotation};
 
@@ -411,7 +411,7 @@ pub fn class_status(
         engine,
         versions_summary: Some(summary.join(", ")),
         versions: listed.clone(),
-        conditions: health::carry_over([ready], class.conditions()),
+        conditions: conditions::carry_over([ready], class.conditions()),
     }
 }
 

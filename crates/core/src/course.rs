@@ -38,5 +38,5 @@ pub(crate) fn conditions(
     };
     let failed = failed.map(|status| condition("Failed", status));
     let computed = [condition("Complete", complete)].into_iter().chain(failed);
-    crate::health::carry_over(computed, before)
+    crate::conditions::carry_over(computed, before)
 }

@@ -69,7 +69,7 @@ pub fn is_out_of_service(node: &Node) -> bool {
 }
 
 /// A pod's node selector in the syntax of a list request.
-pub(crate) fn label_selector(labels: &BTreeMap<String, String>) -> String {
+pub fn label_selector(labels: &BTreeMap<String, String>) -> String {
     let terms = labels.iter().map(|(key, value)| format!("{key}={value}"));
     terms.collect::<Vec<_>>().join(",")
 }

@@ -38,6 +38,7 @@ mod aside;
 mod calendar;
 mod change;
 mod cluster;
+mod conditions;
 mod course;
 pub mod credentials;
 mod deletion;

@@ -9,10 +9,13 @@ use crate::reason::stuck;
 use crate::snapshot::{Observed, Question};
 use crate::{homes, names, pods};
 
-/// Whether a pod has never started and was created with other defaults, which may be the cause.
+/// Whether a pod has never started and was created with other defaults or another operator image, which may be the cause.
 pub(crate) fn needs_new_pod(group: &Group<'_>, member: &MemberRecord, pod: &Pod) -> bool {
     if pods::has_started(pod) || group.may_be_needed(member) {
         return false;
+    }
+    if pods::has_other_agent(pod, &group.snapshot.operator.agent_image) {
+        return true;
     }
     let platform = &group.snapshot.operator.platform;
     group

@@ -16,7 +16,6 @@ use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
 use crate::credentials::Record;
-use crate::health::Conditions as _;
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::link_record::LinkRecord;
@@ -309,7 +308,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if member_defaults::needs_new_pod(group, member, pod) && may_go {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the pod never started and the pod defaults have changed",
+            why: "the pod never started and the installation has changed",
         });
     } else if group.has_lost_node(name) == Some(true) {
         // `change::replacing` tells of it.
@@ -399,7 +398,8 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
         .changes
         .iter()
         .any(|change| change.member == member.name);
-    let has_status = !group.snapshot.database.conditions().is_empty();
+    let status = group.snapshot.database.status.as_ref();
+    let has_status = status.is_some_and(|status| !status.groups.is_empty());
     if member.state == MemberState::Joined && has_status && !is_update {
         plan.events.push(Event {
             reason: "PodReplaced",

@@ -2,12 +2,16 @@
 
 use backlot_api::labels;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ContainerState, Pod};
+use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 
 use crate::reason::{Activity, stuck};
 use crate::snapshot::label;
 
+/// Name of the main container of member and inspection pods. Webhooks can add others in any position.
+pub const ENGINE_CONTAINER: &str = "engine";
+/// Name of the main container of mover and masking pods.
+pub const MOVER_CONTAINER: &str = "mover";
 /// Number of the first revision of a group, also that of pods without a label.
 const FIRST_REVISION: u32 = 1;
 /// The revision that a pod names while it is resized: none that is ever wanted.
@@ -25,7 +29,34 @@ pub fn revision(pod: &Pod) -> u32 {
 
 /// Image of the engine's container.
 pub(crate) fn image(pod: &Pod) -> Option<&String> {
-    pod.spec.as_ref()?.containers.first()?.image.as_ref()
+    let mut containers = pod.spec.as_ref()?.containers.iter();
+    containers
+        .find(|it| it.name == ENGINE_CONTAINER)?
+        .image
+        .as_ref()
+}
+
+/// Whether a pod was created with another operator image than `image`.
+pub fn has_other_agent(pod: &Pod, image: &str) -> bool {
+    pod.annotations()
+        .get(labels::AGENT)
+        .is_some_and(|it| it != image)
+}
+
+/// How a container ended. The pod's phase does not show this while an injected sidecar runs.
+pub fn termination<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStateTerminated> {
+    let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
+    containers
+        .find(|it| it.name == container)?
+        .state
+        .as_ref()?
+        .terminated
+        .as_ref()
+}
+
+/// Whether the work of a mover pod has ended, successfully or not.
+pub fn has_mover_ended(pod: &Pod) -> bool {
+    has_ended(pod) || termination(pod, MOVER_CONTAINER).is_some()
 }
 
 /// Whether the engine's container has ever started in this pod.
@@ -36,7 +67,8 @@ pub(crate) fn has_started(pod: &Pod) -> bool {
     let Some(containers) = &status.container_statuses else {
         return status.pod_ip.is_some();
     };
-    containers.iter().any(|container| {
+    let engine = containers.iter().find(|it| it.name == ENGINE_CONTAINER);
+    engine.is_some_and(|container| {
         let is_over =
             |state: &ContainerState| state.running.is_some() || state.terminated.is_some();
         container.restart_count > 0 || container.state.as_ref().is_some_and(is_over)
@@ -159,4 +191,39 @@ pub(crate) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
     primary
         .into_iter()
         .chain(all.into_iter().flatten().map(|it| it.ip.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn with_sidecar(sidecar_state: &str, name: &str, state: &str) -> Pod {
+        serde_json::from_value(json!({
+            "spec": {"containers": [{"name": "agent", "image": "other"}, {"name": name, "image": "own"}]},
+            "status": {"phase": "Running", "containerStatuses": [
+                {"name": "agent", "state": {sidecar_state: {}}}, {"name": name, "state": {state: {}}},
+            ]},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn an_injected_sidecar_is_not_mistaken_for_the_main_container() {
+        assert!(has_mover_ended(&with_sidecar(
+            "running",
+            "mover",
+            "terminated"
+        )));
+        assert!(!has_mover_ended(&with_sidecar(
+            "terminated",
+            "mover",
+            "running"
+        )));
+        assert!(has_started(&with_sidecar("waiting", "engine", "running")));
+        let member = with_sidecar("running", "engine", "waiting");
+        assert!(!has_started(&member));
+        assert_eq!(image(&member).unwrap(), "own");
+    }
 }

@@ -158,5 +158,5 @@ pub(crate) fn ready(
         observed_generation,
         last_transition_time: same.map_or(Time(now), |it| it.last_transition_time.clone()),
     };
-    crate::health::carry_over([ready], before)
+    crate::conditions::carry_over([ready], before)
 }

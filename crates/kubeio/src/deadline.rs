@@ -6,21 +6,24 @@
 use std::time::Duration;
 
 use futures::stream::try_unfold;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use kube::Client;
 use kube::client::Body;
 use tokio::time::{timeout, timeout_at};
 use tower::BoxError;
 
-/// Time for a request and the whole of its answer.
-pub const ANSWER: Duration = Duration::from_secs(30);
+use crate::errors::webhook_denial_as_forbidden;
+
+/// Time for a request and the whole of its answer. An admission webhook can take 30 seconds, and only
+/// the API server's response then names it.
+pub const ANSWER: Duration = Duration::from_secs(35);
 /// Seconds after which the server is to end a watch by itself, whether there was news or not.
 pub const WATCH_SECONDS: u32 = 120;
 /// Longest silence of a watch: only a connection that is dead is silent for longer.
 pub const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
-/// The same client with these deadlines.
+/// The same client with these deadlines. It reports every denial by a webhook as 403 Forbidden.
 pub fn with_deadlines(client: &Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     let inner = client.clone();
@@ -43,7 +46,7 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Answer
     let is_watch = is_watch(&request);
     let deadline = tokio::time::Instant::now() + ANSWER;
     let answer = timeout_at(deadline, client.send(request)).await??;
-    let (parts, body) = answer.into_parts();
+    let (mut parts, body) = answer.into_parts();
     let body = if is_watch {
         let frames = try_unfold(body, |mut body| async move {
             let frame = timeout(WATCH_SILENCE, body.frame()).await?;
@@ -51,7 +54,10 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Answer
         });
         StreamBody::new(frames).boxed_unsync()
     } else {
-        let whole = timeout_at(deadline, body.collect()).await??.to_bytes();
+        let mut whole = timeout_at(deadline, body.collect()).await??.to_bytes();
+        if let Some(denial) = webhook_denial_as_forbidden(parts.status, &whole) {
+            (parts.status, whole) = (StatusCode::FORBIDDEN, denial.into());
+        }
         Full::new(whole)
             .map_err(|never| match never {})
             .boxed_unsync()

@@ -37,3 +37,18 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     }
     text
 }
+
+/// The body of a 403 Forbidden response, if `body` is a denial by an admission webhook.
+///
+/// A webhook chooses its own status code. Callers would read 404 as "already deleted" and 409 as
+/// "already exists". The API server's prefix of the message is the only mark of such a denial.
+pub(crate) fn webhook_denial_as_forbidden(code: http::StatusCode, body: &[u8]) -> Option<Vec<u8>> {
+    if !code.is_client_error() {
+        return None;
+    }
+    let status: Status = serde_json::from_slice(body).ok()?;
+    if !status.message.starts_with("admission webhook ") {
+        return None;
+    }
+    serde_json::to_vec(&Status::failure(&status.message, "Forbidden").with_code(403)).ok()
+}

@@ -22,7 +22,7 @@ use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::cert_manager::Request;
+use crate::cert_manager::{IssuerError, Request};
 use crate::certificates::Own;
 use crate::pki::{self, PkiError};
 
@@ -62,10 +62,7 @@ pub enum ApplyError {
     },
     /// cert-manager gives no certificate.
     #[error("spec.tls.issuerRef: {0}")]
-    Issuer(String),
-    /// A request to the API of cert-manager failed.
-    #[error("spec.tls.issuerRef: {}", crate::cert_manager::explain(.0))]
-    IssuerApi(#[source] Box<kube::Error>),
+    Issuer(#[from] IssuerError),
     /// Keys could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -80,7 +77,7 @@ impl ApplyError {
         let reason = match self {
             Self::Stale { .. } => return None,
             Self::NameTaken { .. } => "NameTaken",
-            Self::Issuer(_) | Self::IssuerApi(_) => "CertificateNotIssued",
+            Self::Issuer(_) => "CertificateNotIssued",
             Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => "WriteRefused",
             Self::Api { .. } | Self::Pki(_) | Self::Object(_) => "WriteFailed",
         };

@@ -383,6 +383,7 @@ fn slim_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
             .map(|_| ContainerStateTerminated::default()),
     };
     let slim = |container: ContainerStatus| ContainerStatus {
+        name: container.name,
         restart_count: container.restart_count,
         state: container.state.map(state),
         ..ContainerStatus::default()

@@ -20,7 +20,16 @@ use sha2::{Digest as _, Sha256};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::Pem;
 
-use crate::apply::ApplyError;
+/// Why cert-manager provided no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum IssuerError {
+    /// The issuer has refused the request, or has not answered it.
+    #[error("{0}")]
+    NotSigned(String),
+    /// A request to the API of cert-manager failed.
+    #[error("{}", explain(.0))]
+    Api(#[source] Box<kube::Error>),
+}
 
 /// So long an issuer may take before anybody is told.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
@@ -84,7 +93,7 @@ impl<'a> Request<'a> {
     }
 
     /// The certificate, once it is there; asks for it if nobody has. An error says what is wrong and what to do.
-    pub(crate) async fn answer(&self, platform: &Platform) -> Result<Option<Signed>, ApplyError> {
+    pub(crate) async fn answer(&self, platform: &Platform) -> Result<Option<Signed>, IssuerError> {
         let live = self.api.get_opt(&self.name).await.map_err(unusable)?;
         let Some(live) = live else {
             return self.make(platform).await.map(|()| None).map_err(unusable);
@@ -111,7 +120,7 @@ impl<'a> Request<'a> {
             _ if age < PATIENCE => return Ok(None),
             _ => {
                 let why = words.unwrap_or("nobody has approved it, or cert-manager does not run");
-                return Err(ApplyError::Issuer(format!(
+                return Err(IssuerError::NotSigned(format!(
                     "{issuer} has not signed CertificateRequest {name}: {why}"
                 )));
             }
@@ -119,7 +128,7 @@ impl<'a> Request<'a> {
         if age > AGAIN {
             self.withdraw().await?;
         }
-        Err(ApplyError::Issuer(format!(
+        Err(IssuerError::NotSigned(format!(
             "{issuer} gives no certificate: {why}. It is asked again within ten minutes, or when you delete CertificateRequest {name}"
         )))
     }
@@ -145,7 +154,7 @@ impl<'a> Request<'a> {
     }
 
     /// Removes it. One that stays harms nobody, and goes with the Database.
-    pub(crate) async fn withdraw(&self) -> Result<(), ApplyError> {
+    pub(crate) async fn withdraw(&self) -> Result<(), IssuerError> {
         match self.api.delete(&self.name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             deleted => deleted.map(drop).map_err(unusable),
@@ -209,12 +218,12 @@ fn ends(text: &str) -> Vec<Timestamp> {
         .collect()
 }
 
-fn unusable(error: kube::Error) -> ApplyError {
-    ApplyError::IssuerApi(Box::new(error))
+fn unusable(error: kube::Error) -> IssuerError {
+    IssuerError::Api(Box::new(error))
 }
 
 /// The message for a failed request, with the likely remedy.
-pub(crate) fn explain(error: &kube::Error) -> String {
+fn explain(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if status.code == 404 => {
             "cert-manager is not installed".to_owned()

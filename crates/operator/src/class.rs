@@ -255,7 +255,8 @@ async fn inspect(
         remove(&pods, &pod).await?;
         return Ok(pending(version, "it is being inspected", SOON));
     }
-    if matches!(phase.as_str(), "Failed" | "Succeeded") {
+    let has_exited = pods::termination(&pod, pods::ENGINE_CONTAINER).is_some();
+    if has_exited || matches!(phase.as_str(), "Failed" | "Succeeded") {
         let why = exit_message(&pod);
         remove(&pods, &pod).await?;
         let why = format!("it could not be inspected: {why}. It is tried again");

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use backlot_api::job::{self, Job};
-use backlot_api::{BackupStore, Database, Operation, Shared, labels};
+use backlot_api::{BackupStore, Database, Shared, labels};
 use backlot_core::health::Source;
 use backlot_core::protection::mover::{Mover, Work};
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts, archiver, probes};
-use backlot_core::{names, origin, validate};
+use backlot_core::{names, origin, pods, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::errors::describe;
@@ -29,8 +29,8 @@ use crate::agents::Agents;
 use crate::caches::Caches;
 use crate::context::Operator;
 use crate::mover_keys::keyring;
-use crate::protection_outcomes::FailedActs;
-use crate::status;
+use crate::protection_outcomes::{FailedActs, restored};
+use crate::{questions, status};
 
 /// Pause while caches fill, and between two looks at all archivers; those ask nobody.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -52,14 +52,6 @@ impl<A> Protection<A> {
     fn troubles(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, String>> {
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The Database that an Operation restores, if it does.
-pub(crate) fn restored(operation: &Operation) -> Option<Key> {
-    operation.spec.restore.as_ref().map(|_| Key {
-        name: operation.spec.database.clone(),
-        ..Key::of(operation)
-    })
 }
 
 fn shared<K>(objects: Vec<Arc<K>>) -> Vec<Shared<K>> {
@@ -444,18 +436,26 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         }
         Work::Mask(_, binding) => binding.clone(),
     };
-    let pod: Pod = serde_json::from_value(protection::mover_pod(
+    let mut pod: Pod = serde_json::from_value(protection::mover_pod(
         mover,
         Timestamp::now().as_millisecond(),
         &facts,
     ))?;
     let pod = match operator.caches.movers.get(&Key::of(&pod)) {
-        // The pod is still pending, possibly because of the previous defaults.
-        Some(known) if !facts.platform.is_applied_to(&known, &[]) => {
+        // The pod is still pending, possibly because of the previous defaults or image.
+        Some(known)
+            if !facts.platform.is_applied_to(&known, &[])
+                || pods::has_other_agent(&known, &facts.agent_image) =>
+        {
             return delete(operator, &*known).await;
         }
         Some(known) => Some(Pod::clone(&known)),
-        None => create(operator, &pod).await?,
+        None => {
+            if let (Some(claim), Work::Task(_)) = (&mover.store.spec.claim, &mover.work) {
+                questions::keep_mover_with_claim(&operator.client, &mut pod, claim).await?;
+            }
+            create(operator, &pod).await?
+        }
     };
     let Some(pod) = pod.filter(|pod| pod.labels().get(labels::JOB) == Some(&mover.job)) else {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Attributes each write for backups and restores to the object that reports its rejection.
 
-use backlot_api::Database;
 use backlot_api::job::Task;
+use backlot_api::{Database, Operation};
 use backlot_core::health::Source;
 use backlot_core::names;
 use backlot_core::protection::mover::Work;
@@ -11,8 +11,15 @@ use backlot_kubeio::writes::WriteOutcome;
 use kube::ResourceExt as _;
 
 use crate::context::Operator;
-use crate::protection::restored;
 use crate::status;
+
+/// The Database that an Operation restores, if it does.
+pub(crate) fn restored(operation: &Operation) -> Option<Key> {
+    operation.spec.restore.as_ref().map(|_| Key {
+        name: operation.spec.database.clone(),
+        ..Key::of(operation)
+    })
+}
 
 /// The acts of one reconcile that failed.
 #[derive(Default)]

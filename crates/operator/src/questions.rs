@@ -15,7 +15,7 @@ use backlot_standard::operation::{Act, OperationReport, OperationRequest, Operat
 use backlot_standard::request::Reason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use crate::agents::Agents;
 use crate::connection::CallError;
 use crate::context::Operator;
+use crate::next_pod;
 use crate::quota;
 
 /// Rounds of questions for one plan.
@@ -137,9 +138,21 @@ pub(crate) async fn ask<A: Agents>(
     }
 }
 
+/// Whether a member's next pod would be admitted, and could start.
+async fn try_pod(client: &Client, namespace: &str, body: &str) -> Observed<()> {
+    let admitted = dry_run(client, namespace, body).await;
+    let (Observed::Known(()), Ok(pod)) = (&admitted, serde_json::from_str(body)) else {
+        return admitted;
+    };
+    match next_pod::blocker(client, namespace, &pod).await {
+        Ok(blocker) => blocker.map_or(admitted, Observed::Unknown),
+        Err(error) => Observed::Unknown(describe(&error)),
+    }
+}
+
 /// Whether Kubernetes takes a pod in the place of one of the same name: that there is one is said last, when nothing
 /// else speaks against it.
-async fn try_pod(client: &Client, namespace: &str, body: &str) -> Observed<()> {
+async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     let pods: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), namespace, &Kind::Pod.resource());
     let parameters = PostParams {
@@ -217,6 +230,26 @@ async fn is_reached(client: &Client, volume: &str, labels: &str) -> Result<bool,
         }
     }
     Ok(false)
+}
+
+/// Removes a mover's default node selector if no selected node can mount the store's `claim`.
+pub(crate) async fn keep_mover_with_claim(
+    client: &Client,
+    pod: &mut Pod,
+    claim: &str,
+) -> kube::Result<()> {
+    let namespace = pod.namespace().unwrap_or_default();
+    let selector = pod
+        .spec
+        .as_mut()
+        .and_then(|spec| spec.node_selector.as_mut());
+    if let Some(selector) = selector.filter(|it| !it.is_empty())
+        && let Some(volume) = next_pod::bound_volume(client, &namespace, claim).await?
+        && !is_reached(client, &volume, &homes::label_selector(selector)).await?
+    {
+        selector.clear();
+    }
+    Ok(())
 }
 
 /// The output of a verb that only reads; nothing while it is not there yet.
@@ -305,7 +338,6 @@ fn no_answer(member: &str, verb: Verb, report: OperationReport) -> String {
 #[cfg(test)]
 mod tests {
     use backlot_testkit::api_server::ApiServer;
-    use k8s_openapi::api::core::v1::Pod;
 
     use super::*;
 
@@ -333,6 +365,32 @@ mod tests {
             why.starts_with("Kubernetes refuses its next pod: "),
             "{why}"
         );
+    }
+
+    #[tokio::test]
+    async fn a_node_selector_does_not_separate_a_mover_from_the_stores_volume() {
+        let server = ApiServer::new();
+        server.create_namespace("system");
+        let metadata = json!({"name": "store", "namespace": "system"});
+        let zone = json!({"key": "zone", "operator": "In", "values": ["a"]});
+        let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}});
+        server.plant::<PersistentVolume>(
+            json!({"metadata": {"name": "disk"}, "spec": {"nodeAffinity": affinity}}),
+        );
+        server.plant::<PersistentVolumeClaim>(
+            json!({"metadata": metadata, "spec": {"volumeName": "disk"}}),
+        );
+        server.plant::<Node>(
+            json!({"metadata": {"name": "a", "labels": {"zone": "a", "pool": "old"}}}),
+        );
+        for (pool, is_kept) in [("old", true), ("new", false)] {
+            let pod = json!({"metadata": metadata, "spec": {"nodeSelector": {"pool": pool}}});
+            let mut pod = serde_json::from_value(pod).unwrap();
+            keep_mover_with_claim(&server.client(), &mut pod, "store")
+                .await
+                .unwrap();
+            assert_eq!(json!(pod)["spec"]["nodeSelector"]["pool"] == pool, is_kept);
+        }
     }
 
     #[tokio::test(start_paused = true)]

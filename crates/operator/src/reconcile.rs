@@ -25,6 +25,7 @@ use crate::apply::{ApplyError, Writer};
 use crate::context::Operator;
 use crate::pki::PkiError;
 use crate::record::{Recorded, can_wait, record};
+use crate::slow_writes::SlowWrites;
 use crate::status::report;
 use crate::{events, operations, questions, views};
 
@@ -247,7 +248,7 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
     Decision { plan, is_final }
 }
 
-/// Writes the plan's objects in order. One that cannot be written holds up none of the others.
+/// Writes the plan's objects in order. A failure holds up no other write, unless it is [slow](SlowWrites).
 async fn write<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -256,7 +257,11 @@ async fn write<A: Agents>(
     let writer = Writer::new(operator.client.clone(), operator.platform());
     let mut first_error = None;
     let mut outcome = WriteOutcome::default();
+    let mut slow = SlowWrites::default();
     for write in &recorded.plan().writes {
+        if slow.postpones(write) {
+            continue;
+        }
         let new = match write {
             Write::Create(object) => Some(object),
             _ => None,
@@ -264,6 +269,7 @@ async fn write<A: Agents>(
         if new.is_some_and(|object| operator.memory(key, |memory| memory.made.has(object))) {
             continue;
         }
+        let started = Instant::now();
         let result = writer.write(recorded.database(), write).await;
         if let (Some(object), Ok(())) = (new, &result) {
             operator.memory(key, |memory| memory.made.note(object));
@@ -274,6 +280,7 @@ async fn write<A: Agents>(
                 return (outcome, Ok(()));
             }
             tracing::warn!(database = %key, %error, "write not done");
+            slow.add_failure(write, started.elapsed());
             first_error.get_or_insert(error);
         }
     }

@@ -1,14 +1,14 @@
 # Kubernetes stores the events of cluster-scoped objects, such as classes and Rollouts, in the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: {name: backlot-events, namespace: default}
+metadata: {name: {{ .Release.Namespace }}-backlot-events, namespace: default}
 rules:
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: {name: backlot-events, namespace: default}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: backlot-events}
+metadata: {name: {{ .Release.Namespace }}-backlot-events, namespace: default}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Namespace }}-backlot-events}
 subjects:
 - {kind: ServiceAccount, name: backlot-operator, namespace: {{ .Release.Namespace }}}
 {{- if .Values.hub.enabled }}

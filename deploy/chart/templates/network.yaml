@@ -18,4 +18,20 @@ spec:
         {{- with .Values.networkPolicy.metricsFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+---
+# Lets the operator read image manifests in a namespace that denies ingress by default.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: backlot-inspection
+  namespace: {{ .Release.Namespace }}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: backlot-inspection}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7443}]
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: backlot-operator}
 {{- end }}

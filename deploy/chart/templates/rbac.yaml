@@ -146,6 +146,10 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]
+# Which nodes can mount the claim of a BackupStore.
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

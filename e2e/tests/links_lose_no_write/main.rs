@@ -52,7 +52,9 @@ fn what_one_side_confirms_the_other_gets() -> Result<()> {
     let mut profiles = profiles()?;
     profiles.retain(|it| it.family().is_some());
     let (Ok(cluster), false) = (std::env::var(CLUSTER), profiles.is_empty()) else {
-        println!("skipped: it needs a cluster and a type with a link; run `make qualify ONLY=links_lose_no_write`");
+        println!(
+            "skipped: it needs a cluster and a type with a link; run `make qualify ONLY=links_lose_no_write`"
+        );
         return Ok(());
     };
     let [east, west] = Site::two(&cluster)?;

@@ -113,7 +113,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     }
     for database in &databases {
         for step in &database.profile.demo {
-            change(&mut story, arguments, &target, database, *step)?;
+            change(&mut story, arguments, database, *step)?;
         }
     }
     for database in &databases {
@@ -127,13 +127,15 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             database.verify(1, 2 * RECORDS)
         })?;
     }
+    for database in &databases {
+        finish_restore(&mut story, &target, database)?;
+    }
     print_end(&story, &target, &databases)
 }
 
 fn change(
     story: &mut Story,
     arguments: &Arguments,
-    target: &Target,
     database: &Database,
     step: DemoStep,
 ) -> Result<()> {
@@ -176,7 +178,7 @@ fn change(
             );
             Ok(())
         }
-        DemoStep::Restore => restore(story, database, &target.client_image),
+        DemoStep::Restore => start_restore(story, database),
         // Only the built-in cluster's nodes may be powered off.
         DemoStep::LoseLeader | DemoStep::Kill => kill_member(story, database),
     }
@@ -199,7 +201,8 @@ fn lose_leader(story: &mut Story, cluster: &str, database: &Database) -> Result<
     Ok(())
 }
 
-fn restore(story: &mut Story, database: &Database, client_image: &str) -> Result<()> {
+/// The restore waits up to a minute for the log archive, so other steps run before [`finish_restore`].
+fn start_restore(story: &mut Story, database: &Database) -> Result<()> {
     let (name, vault) = (&database.name, store::make(&database.kubectl)?);
     story.step(&format!("{name}: back it up, and store its log"), || {
         database.edit(&json!({"backup": {"store": vault, "logArchive": true}}))?;
@@ -211,13 +214,27 @@ fn restore(story: &mut Story, database: &Database, client_image: &str) -> Result
         let moment = store::moment();
         database.client(&["drop"])?;
         let from = json!({"store": vault, "time": moment});
-        let copy = database.restore(&format!("{name}-before"), &from)?;
-        println!("  {}", copy.wait_true("Restored")?);
-        copy.start_client(client_image)?;
-        copy.verify(1, RECORDS)?;
+        database.restore(&format!("{name}-before"), &from)?;
         // For what the demo shows next.
         database.write(1, RECORDS)
     })
+}
+
+/// Verifies the restored copy of a database, if the demo created one.
+fn finish_restore(story: &mut Story, target: &Target, database: &Database) -> Result<()> {
+    let name = format!("{}-before", database.name);
+    if target.kubectl.get("database", &name)?.is_none() {
+        return Ok(());
+    }
+    let copy = Database::new(&target.kubectl, &name, &database.profile);
+    story.step(
+        &format!("{name}: restored, with every dropped record"),
+        || {
+            println!("  {}", copy.wait_true("Restored")?);
+            copy.start_client(&target.client_image)?;
+            copy.verify(1, RECORDS)
+        },
+    )
 }
 
 fn kill_member(story: &mut Story, database: &Database) -> Result<()> {

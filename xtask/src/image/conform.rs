@@ -71,11 +71,7 @@ pub fn quick() -> Vec<String> {
 
 /// Builds the images and runs the kit on each with `arguments`, and with `test/extra` where there is
 /// one.
-pub fn conform(
-    store: &Store,
-    names: &[String],
-    arguments: &[String],
-) -> Result<()> {
+pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<()> {
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
     let mut failed = vec![];

@@ -134,10 +134,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             load(&store, &cluster, name).map(|built| println!("{}", built.pinned()))
         }),
         Command::Test { names } => conform::conform(&store, &names, &conform::quick()),
-        Command::Conform {
-            names,
-            arguments,
-        } => conform::conform(&store, &names, &arguments),
+        Command::Conform { names, arguments } => conform::conform(&store, &names, &arguments),
         Command::Lint { fix } => lint::lint(&store, fix),
         Command::CheckPlainBuild => portability::check_plain_build(&store),
         Command::CheckArm64 => portability::check_arm64(&store),

@@ -110,6 +110,24 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
         &[PRODUCT, CONFORMANCE, "images"],
     ),
     (
+        "platform/plain-build",
+        r#""$XTASK" image check-plain-build"#,
+        &[PRODUCT, "deploy/image .dockerignore"],
+    ),
+    (
+        "platform/arm64",
+        r#""$XTASK" image check-arm64"#,
+        &[PRODUCT, "deploy/image"],
+    ),
+    (
+        "platform/kstatus",
+        "cargo test --locked --test operator kstatus -- --ignored",
+        &[
+            PRODUCT,
+            "crates/operator dev/health deploy/argocd deploy/chart/crds",
+        ],
+    ),
+    (
         "backup/object-stores",
         "dev/test-object-stores",
         &["crates/mover crates/api/src crates/standard/src dev/test-object-stores"],

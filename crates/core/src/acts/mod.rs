@@ -16,10 +16,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use serde_json::{Map, Value};
 
+use crate::conditions::Conditions as _;
 use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::course::conditions;
 use crate::groups::groups;
-use crate::health::Conditions as _;
 use crate::snapshot::{Question, Snapshot};
 use crate::wanted::Wanted;
 

@@ -89,6 +89,7 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         "metadata": {
             "namespace": wanted.namespace,
             "labels": labels,
+            "annotations": {AGENT: of.operator.agent_image},
             "ownerReferences": owner(wanted),
         },
         "spec": {
@@ -322,7 +323,7 @@ pub fn inspection_pod(
     let body = json!({
         "metadata": {
             "namespace": namespace,
-            "labels": {MANAGED_BY: MANAGED_BY_VALUE},
+            "labels": {MANAGED_BY: MANAGED_BY_VALUE, backlot_api::labels::NAME: "backlot-inspection"},
             "annotations": {INSPECTS: image, AGENT: agent_image},
         },
         "spec": {

@@ -99,7 +99,11 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
         target: target.clone(),
         patch: json!({"metadata": {"labels": {labels::REVISION: number.to_string()}}}),
     };
+    // A LimitRange can add a CPU limit that neither revision has. A resize leaves it in place.
+    let has_cpu_limit = own.cpu_millis > 0 || wanted.cpu_millis > 0;
+    let managed = |(memory, cpu): Limits| (memory, if has_cpu_limit { cpu } else { 0 });
     let (asked, given) = resources(pod);
+    let (asked, given) = (asked.map(managed), given.map(managed));
     let is_told = own.memory_bytes == wanted.memory_bytes
         || status.is_some_and(|it| it.config.memory_bytes == Some(wanted.memory_bytes));
     if runs == BETWEEN_REVISIONS && asked == Some(limits(wanted)) && given == asked && is_told {

@@ -50,34 +50,6 @@ const LINK_FAILURES: [&str; 13] = [
     "Unsupported",
 ];
 
-macro_rules! impl_conditions {
-    ($($kind:ty),*) => {$(
-        impl Conditions for $kind {
-            fn conditions(&self) -> &[Condition] {
-                self.status.as_ref().map_or(&[], |status| &status.conditions)
-            }
-
-            fn status_fields(&mut self) -> (&mut Vec<Condition>, &mut Option<i64>) {
-                let status = self.status.get_or_insert_default();
-                (&mut status.conditions, &mut status.observed_generation)
-            }
-        }
-    )*};
-}
-
-impl_conditions!(
-    Account,
-    Backup,
-    BackupStore,
-    Database,
-    DatabaseClass,
-    DatabaseLink,
-    DatabaseObject,
-    LinkHalf,
-    Operation,
-    Rollout
-);
-
 /// Health by the primary condition, where `failures` are the reasons that need an intervention.
 fn by_reason<'a>(primary: &'a Condition, failures: &[&str]) -> Health<'a> {
     if primary.status == "True" {
@@ -126,6 +98,9 @@ impl HealthRules for Database {
         self.find_condition("Progressing")
             .filter(|it| it.status == "True" || is_unfinished || self.spec.paused)
             .or(degraded.filter(|it| it.reason == "WriteFailed"))
+            .or(self
+                .find_condition("Protected")
+                .filter(|it| it.status != "True"))
             .map_or(Health::Current, Health::Reconciling)
     }
 

@@ -8,18 +8,12 @@ mod kinds;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::Resource;
 
+use crate::conditions::is_derived;
+pub use crate::conditions::{
+    Conditions, NOT_FULLY_APPLIED, RECONCILING, STALLED, WRITE_REJECTED, is_managed, is_rejection,
+};
 use crate::reason::truncate;
-
-/// Condition that is present while the spec is being applied.
-pub const RECONCILING: &str = "Reconciling";
-/// Condition that is present while the spec cannot be applied without an intervention.
-pub const STALLED: &str = "Stalled";
-/// Reason of a condition that records a rejected write, and the suffix of its type.
-pub const WRITE_REJECTED: &str = "WriteRejected";
-/// Reason of `Ready=False` when a rejected write is the only known problem.
-pub const NOT_FULLY_APPLIED: &str = "NotFullyApplied";
 
 /// The controller that made a write. Each has its own condition, so none clears that of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,25 +54,6 @@ pub enum Health<'a> {
     Stalled(&'a Condition),
 }
 
-/// A custom resource that has conditions.
-pub trait Conditions: Resource<DynamicType = ()> + Clone + PartialEq {
-    /// `status.conditions`.
-    fn conditions(&self) -> &[Condition];
-
-    /// `status.conditions` and `status.observedGeneration`. Creates the status if it is missing.
-    fn status_fields(&mut self) -> (&mut Vec<Condition>, &mut Option<i64>);
-
-    /// The condition of this type.
-    fn find_condition(&self, type_: &str) -> Option<&Condition> {
-        self.conditions().iter().find(|it| it.type_ == type_)
-    }
-
-    /// The condition of this type, if its status is `True`.
-    fn true_condition(&self, type_: &str) -> Option<&Condition> {
-        self.find_condition(type_).filter(|it| it.status == "True")
-    }
-}
-
 /// How the health of a kind follows from its conditions.
 pub trait HealthRules: Conditions {
     /// Type of the condition that reports success.
@@ -94,29 +69,6 @@ pub trait HealthRules: Conditions {
 
     /// Sets `status.summary`, if the kind has one.
     fn set_summary(&mut self, _summary: String) {}
-}
-
-/// Whether a condition records a rejected write.
-pub fn is_rejection(condition: &Condition) -> bool {
-    condition.type_.ends_with(WRITE_REJECTED)
-}
-
-/// Whether this module manages a condition.
-pub fn is_managed(condition: &Condition) -> bool {
-    is_rejection(condition) || is_derived(condition)
-}
-
-fn is_derived(condition: &Condition) -> bool {
-    [RECONCILING, STALLED].contains(&&*condition.type_)
-}
-
-/// Returns `computed`, followed by the managed conditions of `previous`.
-pub(crate) fn carry_over(
-    computed: impl IntoIterator<Item = Condition>,
-    previous: &[Condition],
-) -> Vec<Condition> {
-    let managed = previous.iter().filter(|it| is_managed(it)).cloned();
-    computed.into_iter().chain(managed).collect()
 }
 
 /// Derives `Reconciling`, `Stalled` and `observedGeneration` from the rest of the status.

@@ -71,7 +71,8 @@ pub fn wanted(
 
 /// What brings the pods of archivers to those that are wanted. No act depends on another.
 pub fn acts(wanted: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
-    let does = |pod: &Pod, it: &Mover| mover::job_of(pod) == Some(&it.job) && !pods::has_ended(pod);
+    let does =
+        |pod: &Pod, it: &Mover| mover::job_of(pod) == Some(&it.job) && !pods::has_mover_ended(pod);
     let stray = pods
         .iter()
         .filter(|pod| !wanted.iter().any(|it| does(pod, it)));

@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use super::mover::{self, Run, Work};
 use super::{Facts, Step, Subject, since};
 use crate::reason::{Refusal, refuse};
-use crate::{build, names};
+use crate::{build, names, pods};
 
 /// Seconds for which the pod of a mask that failed stays, with its log.
 const AGAIN: i64 = 300;
@@ -54,11 +54,11 @@ pub(super) fn advance(
     let job = format!("mask-{}-{generation}", subject.wanted.cluster_uid);
     let (run, operator) = (mover::run(facts, &job), &subject.snapshot.operator);
     step.job = run.as_ref().map(|_| job.clone());
-    let phase = facts
+    let exit_code = facts
         .mover
-        .and_then(|pod| pod.status.as_ref()?.phase.as_deref());
+        .and_then(|pod| Some(pods::termination(pod, pods::MOVER_CONTAINER)?.exit_code));
     match run {
-        Some(Run::Ended(..)) if phase == Some("Succeeded") => return Ok(name.clone()),
+        Some(Run::Ended(..)) if exit_code == Some(0) => return Ok(name.clone()),
         // What it has printed may be personal data, and is not repeated here.
         Some(Run::Ended(_, at)) => {
             step.job.take_if(|_| since(at, facts.now) >= AGAIN);

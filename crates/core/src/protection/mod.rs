@@ -32,7 +32,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::health::NOT_FULLY_APPLIED;
+use crate::conditions::NOT_FULLY_APPLIED;
 use crate::reason::truncate;
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;

@@ -65,9 +65,8 @@ pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<Run> {
 /// How far a pod is; `trouble` is why its Secret could not be made.
 pub(super) fn of_pod(pod: &Pod, now: Timestamp, trouble: Option<&str>) -> Run {
     let status = pod.status.clone().unwrap_or_default();
-    let mut containers = status.container_statuses.into_iter().flatten();
-    let ended = containers.find_map(|container| container.state?.terminated);
-    if ended.is_none() && !pods::has_ended(pod) {
+    let ended = pods::termination(pod, pods::MOVER_CONTAINER).cloned();
+    if !pods::has_mover_ended(pod) {
         return if is_pending(pod) {
             Run::Waiting(pods::lasting_trouble(pod, now).or(trouble.map(str::to_owned)))
         } else {

@@ -34,7 +34,7 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
             "name": mover.name,
             "namespace": operator.namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
-            "annotations": {JOB: secret},
+            "annotations": {JOB: secret, backlot_api::labels::AGENT: operator.agent_image},
         },
         "spec": spec,
     });
@@ -126,7 +126,7 @@ fn mask_spec(mask: &Mask, binding: &Value) -> Value {
 }
 
 fn confined(mut container: Value, volumes: &[Value]) -> Value {
-    container["name"] = json!("mover");
+    container["name"] = json!(crate::pods::MOVER_CONTAINER);
     container["imagePullPolicy"] = json!("IfNotPresent");
     // Threads, and packs in memory with them, are as many as cores.
     container["resources"] = json!({"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}});

@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 
 use super::mover::{self, Mover, Run, Work};
 use super::{Act, find, say, since};
-use crate::health::NOT_FULLY_APPLIED;
+use crate::conditions::NOT_FULLY_APPLIED;
 use crate::names;
 
 /// Seconds between two tries.
@@ -34,7 +34,7 @@ pub fn acts(
     let stop = || Vec::from_iter(pod.map(|pod| Act::Stop(Box::new(pod.clone()))));
     // The probe succeeded, but the deletion of its pod was rejected.
     let is_left_over = told.is_some_and(|it| it.reason == NOT_FULLY_APPLIED)
-        && pod.is_some_and(crate::pods::has_ended);
+        && pod.is_some_and(crate::pods::has_mover_ended);
     if told.is_some_and(|it| it.status == "True")
         || is_left_over
         || pod.is_some_and(|pod| mover::job_of(pod) != Some(&job))

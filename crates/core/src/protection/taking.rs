@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::mover::{self, Run, Work};
 use super::{Act, Facts, SOON, Step, Subject, is_open, leads, made, say, since, verifying};
-use crate::health::Conditions as _;
+use crate::conditions::Conditions as _;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 use crate::{names, pods, stopping};
@@ -241,7 +241,7 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
     let writing = facts.movers.iter().filter(|pod| {
         label(&***pod, labels::STORE) == store.metadata.name.as_deref()
             && mover::job_of(pod).is_some_and(|job| job.starts_with("backup-"))
-            && !pods::has_ended(pod)
+            && !pods::has_mover_ended(pod)
     });
     let is_own =
         |pod: &Pod| names::moved(&pod.name_any()).is_some_and(|it| it.0 == facts.offers.namespace);

@@ -458,7 +458,7 @@ pub(crate) fn conditions(
         })
         .map(|known| match &*known.type_ {
             PROTECTED | RESTORED => known.clone(),
-            _ if crate::health::is_managed(known) => known.clone(),
+            _ if crate::conditions::is_managed(known) => known.clone(),
             _ => unjudged(known, generation, now),
         })
         .collect::<Vec<_>>();

@@ -56,16 +56,21 @@ fn an_unmasked_copy_is_never_reached_nor_backed_up() {
         panic!("{:?}", scene.world.database.status)
     };
     assert!(binding["host"].0.starts_with(b"orders-0."));
-    let end = |scene: &mut Scene, phase: &str| {
+    let end = |scene: &mut Scene, exit_code: u8| {
         // What it says of itself counts for nothing.
-        let ended = json!({"exitCode": 1, "message": "\"verified\"", "finishedAt": scene.now});
-        let status =
-            json!({"phase": phase, "containerStatuses": [{"state": {"terminated": ended}}]});
+        let ended =
+            json!({"exitCode": exit_code, "message": "\"verified\"", "finishedAt": scene.now});
+        // Injected sidecars keep the pod running, and their exit codes are not the mask's.
+        let status = json!({"phase": "Running", "containerStatuses": [
+            {"name": "agent", "state": {"terminated": {"exitCode": 0}}},
+            {"name": "mover", "state": {"terminated": ended}},
+            {"name": "proxy", "state": {"running": {}}},
+        ]});
         scene.mover.as_mut().unwrap().1.status = read(status);
         run(scene);
     };
     assert!(!is_open(&scene));
-    end(&mut scene, "Failed");
+    end(&mut scene, 1);
     scene.assert("Restored", "False MaskFailed");
     scene.assert("Degraded", "True");
     assert!(!is_open(&scene) && scene.backups.is_empty());
@@ -77,7 +82,7 @@ fn an_unmasked_copy_is_never_reached_nor_backed_up() {
         1,
         "no follower lags behind it"
     );
-    end(&mut scene, "Succeeded");
+    end(&mut scene, 0);
     scene.assert("Restored", "True");
     assert!(is_open(&scene) && scene.backups.len() == 1);
     assert_eq!(scene.world.objects.pods.len(), 3);
@@ -361,7 +366,9 @@ fn a_store_is_tried_after_each_edit_and_until_it_works() {
                 let mut new: Pod =
                     read(protection::mover_pod(&mover, 1, &scene.snapshot().operator));
                 let ended = json!({"exitCode": 0, "message": tries.next().unwrap().to_string(), "finishedAt": now});
-                new.status = read(json!({"containerStatuses": [{"state": {"terminated": ended}}]}));
+                new.status = read(
+                    json!({"containerStatuses": [{"name": "mover", "state": {"terminated": ended}}]}),
+                );
                 pod = Some(new);
             }
             Some(Act::Judge(judged)) => {

@@ -141,7 +141,17 @@ fn changed_defaults_replace_only_pods_that_never_started() {
         "it"
     );
 
-    let mut snapshot = world.snapshot();
+    only_a_pending_pod_is_replaced(world.snapshot());
+}
+
+#[test]
+fn another_operator_image_replaces_only_pods_that_never_started() {
+    let mut snapshot = World::ready(Shape::Quorum, json!({"members": 3})).snapshot();
+    snapshot.operator.agent_image = "registry.example/agent:2".into();
+    only_a_pending_pod_is_replaced(snapshot);
+}
+
+fn only_a_pending_pod_is_replaced(mut snapshot: backlot_core::snapshot::Snapshot) {
     let pending = &mut snapshot.objects.pods[1];
     pending.status = read(json!({"phase": "Pending"}));
     let name = pending.name_any();

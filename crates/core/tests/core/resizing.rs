@@ -92,3 +92,19 @@ fn without_in_place_resize_pods_are_replaced_without_waiting() {
     all_have(&mut world, 2, 1);
     assert_eq!(world.stopped, ["orders-1", "orders-2", "orders-0"]);
 }
+
+#[test]
+fn a_cpu_limit_from_a_limit_range_does_not_prevent_a_resize() {
+    let mut image = Shape::Elected.image();
+    image.manifest.resize = vec![Resource::Memory];
+    let mut world = World::of(image, json!({"members": 3, "resources": {"memory": "1Gi"}}));
+    world.settle();
+    for pod in &mut world.objects.pods {
+        let limits = json!({"limits": {"cpu": "500m", "memory": "1Gi"}});
+        pod.spec.as_mut().unwrap().containers[0].resources =
+            serde_json::from_value(limits).unwrap();
+    }
+    world.edit(json!({"resources": {"memory": "2Gi"}}));
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(world.stopped, [""; 0]);
+}

@@ -166,7 +166,7 @@ impl Scene {
 
     pub fn answer(&mut self, outcome: &Value) {
         let ended = json!({"exitCode": 0, "message": outcome.to_string(), "finishedAt": self.now});
-        let container = json!({"state": {"terminated": ended}});
+        let container = json!({"name": "mover", "state": {"terminated": ended}});
         let status = json!({"phase": "Succeeded", "containerStatuses": [container]});
         self.mover.as_mut().unwrap().1.status = read(status);
         self.settle();

@@ -29,3 +29,24 @@ async fn a_watch_outlives_the_deadline_and_ends_after_a_long_silence() {
     assert!(event.is_none_or(|event| event.is_err()));
     assert_eq!(began.elapsed().as_secs(), WATCH_SILENCE.as_secs());
 }
+
+#[tokio::test]
+async fn a_denial_by_a_webhook_is_forbidden_whatever_code_it_chose() {
+    let denial = r#"admission webhook "policy.example" denied the request: no"#;
+    for (code, message, expected) in [
+        (409, denial, 403),
+        (404, denial, 403),
+        (409, "it exists", 409),
+    ] {
+        let server = tower::service_fn(move |_| async move {
+            let status = kube::core::Status::failure(message, "").with_code(code);
+            let body = kube::client::Body::from(serde_json::to_vec(&status).unwrap());
+            http::Response::builder().status(code).body(body)
+        });
+        let client = with_deadlines(&kube::Client::new(server, "default"));
+        let Err(kube::Error::Api(status)) = client.apiserver_version().await else {
+            panic!("the response is not an API error");
+        };
+        assert_eq!((status.code, &*status.message), (expected, message));
+    }
+}

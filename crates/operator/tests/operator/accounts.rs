@@ -11,9 +11,9 @@ use backlot_kubeio::controller::Controller as _;
 use backlot_operator::accounts::Accounts;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
-use backlot_testkit::sweep::sample;
 use backlot_testkit::fake_agent::FakeImage;
 use backlot_testkit::fault::{Fault, When};
+use backlot_testkit::sweep::sample;
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use serde_json::{Value, json};
 

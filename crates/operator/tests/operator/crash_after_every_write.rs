@@ -4,8 +4,8 @@
 use backlot_api::Database;
 use backlot_api::database::DeletionPolicy;
 use backlot_standard::manifest::Elections;
-use backlot_testkit::sweep::sample;
 use backlot_testkit::fault::{Fault, When};
+use backlot_testkit::sweep::sample;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service};
 use kube::ResourceExt;
 use serde_json::{Value, json};

@@ -194,3 +194,15 @@ async fn a_database_is_reconciling_until_the_last_member_has_changed() {
         "SettingRefused"
     );
 }
+
+#[test]
+fn a_database_is_not_current_while_its_backups_do_not_work() {
+    for (protected, is_reconciling) in [("False/NoSuchStore", true), ("True/BackedUp", false)] {
+        let conditions = format!("Ready/True/Ready Protected/{protected}");
+        let database: Database = object(&json!({"class": "a"}), &conditions);
+        assert_eq!(
+            database.true_condition(RECONCILING).is_some(),
+            is_reconciling
+        );
+    }
+}

@@ -20,6 +20,7 @@ objects:
     kind: Pod
     metadata:
       annotations:
+        backlot.dev/agent: registry.example/agent:1
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
@@ -225,6 +226,7 @@ objects:
     kind: Pod
     metadata:
       annotations:
+        backlot.dev/agent: registry.example/agent:1
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
@@ -430,6 +432,7 @@ objects:
     kind: Pod
     metadata:
       annotations:
+        backlot.dev/agent: registry.example/agent:1
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
