@@ -9,8 +9,8 @@ use serde_json::json;
 use crate::fleet::SYSTEM;
 use crate::kubectl::Kubectl;
 
-/// Makes a store that has the name of the namespace, and answers that.
-pub fn make(kubectl: &Kubectl) -> Result<String> {
+/// Creates a store that is named after the namespace, and returns its name.
+pub fn create(kubectl: &Kubectl) -> Result<String> {
     let name = kubectl.namespace.clone();
     let metadata = json!({"name": name, "namespace": SYSTEM});
     let claim =
@@ -23,6 +23,12 @@ pub fn make(kubectl: &Kubectl) -> Result<String> {
          "spec": {"claim": name, "secret": name, "namespaces": namespaces, "volumeSnapshotClasses": ["local"]}},
     ]});
     of_operator(kubectl).apply(&objects.to_string())?;
+    Ok(name)
+}
+
+/// Like [`create`], and waits until the store is Ready.
+pub fn make(kubectl: &Kubectl) -> Result<String> {
+    let name = create(kubectl)?;
     kubectl.run(&[
         "wait",
         "backupstore",

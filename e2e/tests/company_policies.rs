@@ -39,7 +39,7 @@ fn every_kind_of_pod_runs_under_company_policies() -> Result<()> {
     };
     invalid_values_are_rejected()?;
     let database = Database::new(&scene.kubectl, "db", &profile);
-    let (store, client_image) = (store::make(&scene.kubectl)?, scene.image("client")?);
+    let (store, client_image) = (scene.kubectl.namespace.clone(), scene.image("client")?);
     let files = tempfile::tempdir()?;
     let (_injector, ca_bundle) = start_injector(&scene, files.path())?;
     let original_values = files.path().join("values.json");
@@ -255,7 +255,8 @@ fn wrong_values_are_reported_and_corrected(
 
     upgrade(&format!("{compliant} {WRONG_POOL}"))?;
     let class = copy_class(database)?;
-    // An edited store is probed again.
+    // The claim must be new, because a mover follows an existing volume out of the pool.
+    store::create(kubectl)?;
     let masks = json!({"none": {"image": mask_image, "command": ["true"]}});
     kubectl.patch("backupstore", store, &json!({"spec": {"masks": masks}}))?;
     let blocked = [

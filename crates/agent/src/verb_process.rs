@@ -265,7 +265,8 @@ impl<'a> Forward<'a> {
         self.tail.extend_from_slice(recent);
         self.tail
             .drain(..self.tail.len().saturating_sub(TAIL_BYTES));
-        if self.budget == 0 {
+        let continues_truncated_line = self.line.len() == LINE_BYTES && !bytes.contains(&b'\n');
+        if self.budget == 0 || continues_truncated_line {
             self.suppressed += bytes.len() as u64;
             return;
         }

@@ -324,14 +324,12 @@ async fn ask(
     Ok(outcome)
 }
 
-/// The reference that members run: the digest that the kubelet reports, under the name that the
-/// class gives.
+/// The reference that members run: the class's own digest, or else the one that the kubelet reports.
+///
+/// A node that holds the same image from several repositories may report any of their digests.
 fn pin(image: &str, image_id: &str) -> String {
-    let id = image_id.trim_start_matches("docker-pullable://");
-    match id.split_once('@') {
-        Some((_, digest)) => {
-            format!("{}@{digest}", class::repository(image))
-        }
+    match image.split_once('@').or_else(|| image_id.split_once('@')) {
+        Some((_, digest)) => format!("{}@{digest}", class::repository(image)),
         None => image.to_owned(),
     }
 }
@@ -421,5 +419,6 @@ mod tests {
             "mirror/pg@sha256:ab"
         );
         assert_eq!(pin("pg@sha256:ab", "sha256:cd"), "pg@sha256:ab");
+        assert_eq!(pin("pg@sha256:ab", "other@sha256:cd"), "pg@sha256:ab");
     }
 }

@@ -5,8 +5,10 @@ use backlot_core::homes;
 use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, Secret, Taint, Toleration,
 };
-use kube::api::{Api, ListParams};
+use kube::api::{Api, ListParams, PostParams};
 use kube::{Client, ResourceExt as _};
+
+const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// Why `next` could not replace the pod of the same name, with the remedy. `None` if no reason is known.
 pub(crate) async fn blocker(
@@ -19,13 +21,32 @@ pub(crate) async fn blocker(
         .get_opt(&next.name_any())
         .await?
         .and_then(|pod| pod.spec);
-    let (Some(running), Some(next)) = (&running, &next.spec) else {
+    let (Some(running), Some(spec)) = (&running, &next.spec) else {
         return Ok(None);
     };
-    match missing_pull_secrets(client, namespace, running, next).await? {
-        None => untolerated_taint(client, namespace, running, next).await,
-        found => Ok(found),
+    if let Some(reason) = missing_pull_secrets(client, namespace, running, spec).await? {
+        return Ok(Some(reason));
     }
+    let reason = untolerated_taint(client, namespace, spec).await?;
+    // Admission may add the missing toleration, for example from a default of the namespace.
+    if reason.is_some()
+        && let Some(admitted) = admitted_spec(&pods, next).await
+    {
+        return untolerated_taint(client, namespace, &admitted).await;
+    }
+    Ok(reason)
+}
+
+/// The spec of `pod` after admission, or `None` if the dry run fails.
+async fn admitted_spec(pods: &Api<Pod>, pod: &Pod) -> Option<PodSpec> {
+    // A dry run under the name of the running pod returns a conflict instead of the object.
+    let mut copy = pod.clone();
+    copy.metadata.name = Some(format!("{}.dry-run", pod.name_any()));
+    let dry_run = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    pods.create(&dry_run, &copy).await.ok()?.spec
 }
 
 /// The next pod has an image that its node may have to pull, and none of its pull Secrets exists.
@@ -69,21 +90,20 @@ fn images(spec: &PodSpec) -> impl Iterator<Item = &String> {
 async fn untolerated_taint(
     client: &Client,
     namespace: &str,
-    running: &PodSpec,
     next: &PodSpec,
 ) -> kube::Result<Option<String>> {
-    // Those of the running pod include the tolerations that admission adds.
-    let tolerations = || {
-        next.tolerations
-            .iter()
-            .chain(&running.tolerations)
-            .flatten()
-    };
+    let tolerations = || next.tolerations.iter().flatten();
     let blocks = |taint: &&Taint| {
         taint.effect != "PreferNoSchedule" && !tolerations().any(|it| tolerates(it, taint))
     };
     let explain = |node: &Node| {
         let taint = node.spec.as_ref()?.taints.iter().flatten().find(blocks)?;
+        if taint.key == CORDON_TAINT {
+            return Some(format!(
+                "its volume is on node {}, which is cordoned. Uncordon the node",
+                node.name_any()
+            ));
+        }
         Some(format!(
             "its volume is on node {}, and its next pod does not tolerate the taint {}. Remove the \
              taint, or add it to spec.placement.tolerations",
@@ -174,6 +194,8 @@ mod tests {
         let mut pod = json!({"metadata": metadata, "spec": {
             "containers": [{"name": "engine", "image": "old"}], "imagePullSecrets": [{"name": "it"}],
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "it"}}],
+            // The tolerations of the running pod must not count for its successor.
+            "tolerations": [{"operator": "Exists"}],
         }});
         server.plant::<Pod>(pod.clone());
         assert_eq!(reason(&server, &pod).await, "");

@@ -82,6 +82,8 @@ fn a_restore_counts_only_after_its_end_and_a_broken_stream_has_none() {
     let (mut member, mover) = member();
     member.start();
     member.show(&view(1, false));
+    // `prepare` holds the volume until then, and a restore would be answered with Busy.
+    member.wait_blocked("WaitingForFounding");
     member.behave(
         "restore",
         "echo $$ >$DB_ROOT/pid; cat >$DB_ROOT/got; : >$DB_ROOT/saw-an-end",

@@ -282,7 +282,7 @@ fn a_forged_view_on_the_volume_is_not_believed() {
 #[test]
 fn secrets_are_in_no_environment_argument_log_or_answer() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "role", "join"]);
-    let dump = "for p in /proc/[0-9]*; do tr '\\0' '\\n' <$p/cmdline; tr '\\0' '\\n' <$p/environ; done >>$DB_ROOT/seen 2>/dev/null || true
+    let dump = "cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n' >>$DB_ROOT/seen || true
                 cat $DB_REQUEST $DB_CONFIG $DB_MEMBERS >>$DB_ROOT/seen
                 cmp -s $DB_SECRETS/admin/current $DB_ROOT/backlot/credentials/admin/current || exit 30";
     member.behave("join", dump);
