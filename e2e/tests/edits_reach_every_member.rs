@@ -66,9 +66,34 @@ fn in_force(database: &Database, member: &str, mib: u64) -> Result<()> {
     Ok(())
 }
 
-/// A size that no node has: one member waits for it, the others go on, and the old size recovers.
+/// A size that the nodes of the volumes do not have is refused before a pod is deleted.
 fn too_much(database: &Database, mib: u64) -> Result<()> {
+    let before = pods(database)?;
     database.edit(&json!({"resources": {"memory": "900Gi"}}))?;
+    wait_for("the refusal", Duration::from_mins(3), || {
+        Ok(database
+            .condition("Degraded")?
+            .filter(|(_, reason, message)| {
+                reason == "UpdateRefused" && message.contains("too little memory")
+            }))
+    })?;
+    database.edit(&json!({"resources": {"memory": format!("{mib}Mi")}}))?;
+    database.wait_ready(database.profile.members)?;
+    ensure!(pods(database)? == before, "a member was taken down");
+    unschedulable(database)
+}
+
+/// A scheduling failure that the operator cannot foresee stops the update after one member. A revert recovers it.
+fn unschedulable(database: &Database) -> Result<()> {
+    let limits = json!({
+        "apiVersion": "v1",
+        "kind": "LimitRange",
+        "metadata": {"name": "huge"},
+        "spec": {"limits": [{"type": "Container", "defaultRequest": {"ephemeral-storage": "900Ti"}}]},
+    });
+    database.kubectl.apply(&limits.to_string())?;
+    database
+        .edit(&json!({"placement": {"tolerations": [{"key": "pool", "operator": "Exists"}]}}))?;
     wait_for(
         "the member that waits is named",
         Duration::from_mins(3),
@@ -87,7 +112,9 @@ fn too_much(database: &Database, mib: u64) -> Result<()> {
         .filter(|pod| pod["status"]["phase"] == "Pending")
         .count();
     ensure!(waiting == 1, "{waiting} members wait for a node");
-    database.edit(&json!({"resources": {"memory": format!("{mib}Mi")}}))?;
+    database.wait_true("Stalled")?;
+    database.kubectl.run(&["delete", "limitrange", "huge"])?;
+    database.edit(&json!({"placement": {"tolerations": null}}))?;
     database.wait_ready(database.profile.members)
 }
 

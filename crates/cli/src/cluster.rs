@@ -112,7 +112,7 @@ impl Way {
             Some(_) => Config::from_kubeconfig(&options).await?,
             None => Config::infer().await?,
         };
-        Ok(config.try_into()?)
+        Ok(backlot_kubeio::proxy::from_environment(config).try_into()?)
     }
 }
 

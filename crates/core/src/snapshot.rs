@@ -224,6 +224,8 @@ pub enum Question {
         member: String,
         /// The pod's object, as JSON.
         body: String,
+        /// How the member would get it.
+        update: PodUpdate,
     },
     /// Whether the API server has a claim that no watch shows.
     Claim {
@@ -247,6 +249,15 @@ pub enum Question {
         /// Name of the node.
         node: String,
     },
+}
+
+/// How a member's pod gets a new revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PodUpdate {
+    /// The running pod's resources are changed in place.
+    Resize,
+    /// The pod is deleted, and a new one is scheduled.
+    Replace,
 }
 
 /// Answers to questions.

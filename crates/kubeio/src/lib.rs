@@ -12,5 +12,6 @@ pub mod errors;
 pub mod events;
 pub mod item;
 pub mod leadership;
+pub mod proxy;
 pub mod queue;
 pub mod writes;

@@ -452,7 +452,7 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         Some(known) => Some(Pod::clone(&known)),
         None => {
             if let (Some(claim), Work::Task(_)) = (&mover.store.spec.claim, &mover.work) {
-                questions::keep_mover_with_claim(&operator.client, &mut pod, claim).await?;
+                questions::keep_pod_with_claim(&operator.client, &mut pod, claim).await?;
             }
             create(operator, &pod).await?
         }

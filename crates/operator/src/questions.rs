@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use backlot_api::FIELD_MANAGER;
+use backlot_api::database::Placement;
 use backlot_core::acts::Request;
 use backlot_core::build::Kind;
 use backlot_core::plan::{Plan, working};
-use backlot_core::snapshot::{Observed, Question, Snapshot};
+use backlot_core::snapshot::{Observed, PodUpdate, Question, Snapshot};
 use backlot_core::validate::Validation;
 use backlot_core::{homes, reconcile};
 use backlot_kubeio::cache::Key;
@@ -95,9 +96,15 @@ pub(crate) async fn ask<A: Agents>(
             let answer = answer.map(|answer| (subject.clone(), answer));
             snapshot.answers.disruptions.extend(answer);
         }
-        Question::Pod { member, body } => {
+        Question::Pod {
+            member,
+            body,
+            update,
+        } => {
+            let placement = &snapshot.database.spec.placement;
+            let check = try_pod(&operator.client, &key.namespace, body, *update, placement);
             // Its state would be part of that of every reconcile.
-            let answer = Box::pin(try_pod(&operator.client, &key.namespace, body)).await;
+            let answer = Box::pin(check).await;
             snapshot.answers.pods.insert(member.clone(), answer);
         }
         Question::Claim { name } => {
@@ -139,12 +146,27 @@ pub(crate) async fn ask<A: Agents>(
 }
 
 /// Whether a member's next pod would be admitted, and could start.
-async fn try_pod(client: &Client, namespace: &str, body: &str) -> Observed<()> {
+async fn try_pod(
+    client: &Client,
+    namespace: &str,
+    body: &str,
+    update: PodUpdate,
+    placement: &Placement,
+) -> Observed<()> {
     let admitted = dry_run(client, namespace, body).await;
-    let (Observed::Known(()), Ok(pod)) = (&admitted, serde_json::from_str(body)) else {
+    let (Observed::Known(()), Ok(mut pod)) = (&admitted, serde_json::from_str(body)) else {
         return admitted;
     };
-    match next_pod::blocker(client, namespace, &pod).await {
+    let blocker = async {
+        // Unlike the selector of the spec, the default selector yields to existing volumes.
+        if placement.node_selector.is_empty() {
+            for claim in next_pod::claims(&pod) {
+                keep_pod_with_claim(client, &mut pod, &claim).await?;
+            }
+        }
+        next_pod::blocker(client, namespace, &pod, update).await
+    };
+    match blocker.await {
         Ok(blocker) => blocker.map_or(admitted, Observed::Unknown),
         Err(error) => Observed::Unknown(describe(&error)),
     }
@@ -232,8 +254,8 @@ async fn is_reached(client: &Client, volume: &str, labels: &str) -> Result<bool,
     Ok(false)
 }
 
-/// Removes a mover's default node selector if no selected node can mount the store's `claim`.
-pub(crate) async fn keep_mover_with_claim(
+/// Removes a pod's default node selector if no selected node can mount `claim`.
+pub(crate) async fn keep_pod_with_claim(
     client: &Client,
     pod: &mut Pod,
     claim: &str,
@@ -353,7 +375,16 @@ mod tests {
         let client = server.client();
         let asked = |pod: &Value| {
             let (client, body) = (client.clone(), pod.to_string());
-            async move { try_pod(&client, "shop", &body).await }
+            async move {
+                try_pod(
+                    &client,
+                    "shop",
+                    &body,
+                    PodUpdate::Replace,
+                    &Placement::default(),
+                )
+                .await
+            }
         };
         assert_eq!(asked(&good).await, Observed::Known(()));
         server.plant::<Pod>(good.clone());
@@ -386,7 +417,7 @@ mod tests {
         for (pool, is_kept) in [("old", true), ("new", false)] {
             let pod = json!({"metadata": metadata, "spec": {"nodeSelector": {"pool": pool}}});
             let mut pod = serde_json::from_value(pod).unwrap();
-            keep_mover_with_claim(&server.client(), &mut pod, "store")
+            keep_pod_with_claim(&server.client(), &mut pod, "store")
                 .await
                 .unwrap();
             assert_eq!(json!(pod)["spec"]["nodeSelector"]["pool"] == pool, is_kept);

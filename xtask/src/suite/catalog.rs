@@ -124,7 +124,7 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
         "cargo test --locked --test operator kstatus -- --ignored",
         &[
             PRODUCT,
-            "crates/operator dev/health deploy/argocd deploy/chart/crds",
+            "crates/operator dev/health deploy/argocd deploy/flux deploy/chart/crds",
         ],
     ),
     (

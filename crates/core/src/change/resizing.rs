@@ -21,6 +21,7 @@ use crate::pods::{self, BETWEEN_REVISIONS};
 use crate::quantity;
 use crate::reason::working;
 use crate::revision::is_resize;
+use crate::snapshot::PodUpdate;
 
 /// Seconds in which kubelet and engine take it up, if they can.
 const PATIENCE_SECONDS: i64 = 60;
@@ -63,7 +64,7 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     let Some(member) = due.first().filter(|_| is_turn) else {
         return Progress::Settled;
     };
-    match is_next_pod_taken(group, member) {
+    match is_next_pod_taken(group, member, PodUpdate::Resize) {
         Err(Obstacle::Asks(questions)) => plan.questions.extend(questions),
         Err(Obstacle::Waits(why)) => plan.activities.push(why),
         Ok(()) => {

@@ -21,7 +21,7 @@ use crate::cluster::{self, Group, stays};
 use crate::link_record::LinkRecord;
 use crate::plan::Plan;
 use crate::reason::{Activity, counted, stuck, working};
-use crate::snapshot::{Observed, Question, belongs_to};
+use crate::snapshot::{Observed, PodUpdate, Question, belongs_to};
 use crate::{build, objects, pods};
 
 /// Restarts or updates the next member that waits for it. Busy while any waits.
@@ -233,7 +233,7 @@ fn may_go_down(facts: &Facts<'_>) -> Result<(), Obstacle> {
     }
     stays_in_place(facts)?;
     if facts.is_update {
-        is_next_pod_taken(facts.group, facts.member)?;
+        is_next_pod_taken(facts.group, facts.member, PodUpdate::Replace)?;
     }
     if is_idle_guest(facts) {
         return Ok(());
@@ -272,7 +272,11 @@ fn keeps_quorum(facts: &Facts<'_>) -> Result<(), Obstacle> {
 
 /// Whether Kubernetes would take the member's next pod: a placement that it refuses, an admission hook or a limit of
 /// the namespace must cost nobody the pod that runs.
-pub(super) fn is_next_pod_taken(group: &Group<'_>, member: &MemberRecord) -> Result<(), Obstacle> {
+pub(super) fn is_next_pod_taken(
+    group: &Group<'_>,
+    member: &MemberRecord,
+    update: PodUpdate,
+) -> Result<(), Obstacle> {
     let name = &member.name;
     let message = |why: &str| format!("{name} stays as it is: {why}");
     match group.snapshot.answers.pods.get(name) {
@@ -291,6 +295,7 @@ pub(super) fn is_next_pod_taken(group: &Group<'_>, member: &MemberRecord) -> Res
                 Err(Obstacle::Asks(vec![Question::Pod {
                     member: name.clone(),
                     body: pod.body.to_string(),
+                    update,
                 }]))
             })
         }

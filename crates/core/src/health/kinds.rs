@@ -2,6 +2,7 @@
 //!
 //! A missing dependency is not a failure, because GitOps tools apply objects in no fixed order.
 
+use backlot_api::database::ChangeKind;
 use backlot_api::link::{DatabaseLink, LinkHalf};
 use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
@@ -73,9 +74,13 @@ impl HealthRules for Database {
             return Health::Stalled(ready);
         }
         let degraded = self.true_condition("Degraded");
+        let mut groups = self.status.iter().flat_map(|it| &it.groups);
+        let mut changes = groups.clone().flat_map(|group| &group.changes);
+        let is_updating = changes.any(|it| it.kind == ChangeKind::Update);
         let blocked = degraded.filter(|it| {
             let reason = &*it.reason;
-            (NEEDS_A_PERSON.contains(&reason) || BLOCKING.contains(&reason))
+            let stops_update = is_updating && reason == "PodNotStarting";
+            (stops_update || NEEDS_A_PERSON.contains(&reason) || BLOCKING.contains(&reason))
                 && now.duration_since(it.last_transition_time.0) >= STALL_DELAY
         });
         let failed_restore = origin::told(self)
@@ -90,7 +95,6 @@ impl HealthRules for Database {
             return Health::Reconciling(ready);
         }
         // Ready is also true between the members of a rolling change, and while one is blocked.
-        let mut groups = self.status.iter().flat_map(|it| &it.groups);
         let is_unfinished = groups.any(|group| {
             !group.changes.is_empty()
                 || group.members.iter().any(|it| it.revision != group.revision)

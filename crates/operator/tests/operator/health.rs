@@ -132,21 +132,28 @@ fn kstatus_and_argo_cd_agree_for_every_kind() {
         &json!({"class": "a", "stopped": true}),
         "Ready/False/Stopped",
     );
-    // kstatus never accepts Ready=False; see docs/gitops.md.
-    cases.push((json!(stopped), "InProgress Healthy"));
     let paused: Database = object(
         &json!({"class": "a", "paused": true}),
         "Ready/True/Ready Progressing/False/Paused",
     );
     cases.push((json!(paused), "InProgress Suspended"));
+    assert_health(&cases, None);
+    // kstatus never accepts Ready=False, so Flux needs expressions for a stopped Database.
+    assert_health(&[(json!(stopped), "InProgress Healthy")], None);
+    cases.push((json!(stopped), CURRENT));
+    assert_health(&cases, Some("../../deploy/flux/health-checks.yaml"));
+}
+
+fn assert_health(cases: &[Case], flux_expressions: Option<&str>) {
     let mut go = Command::new("go")
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/health"))
         .args(["run", ".", "../../deploy/argocd/argocd-cm.yaml"])
+        .args(flux_expressions)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    for (object, _) in &cases {
+    for (object, _) in cases {
         writeln!(go.stdin.as_mut().unwrap(), "{object}").unwrap();
     }
     let output = String::from_utf8(go.wait_with_output().unwrap().stdout).unwrap();
