@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use nix::sys::signal::Signal;
 
 use crate::files::write;
@@ -76,7 +76,7 @@ fn check(first: &Layout, second: &Layout) -> Result<()> {
     step("a network volume follows its pod to another node", || {
         test.network_volume()
     })?;
-    up(second, Options::default())?;
+    up_with_a_kubelet_crash(second)?;
     step("two clusters know nothing of each other", || {
         let pods = second
             .kubectl()
@@ -95,6 +95,29 @@ fn check(first: &Layout, second: &Layout) -> Result<()> {
     test.dead_node()?;
     test.partition()?;
     test.paused_api()
+}
+
+/// Kills the first node's kubelet after it has opened its port. The cluster must still start.
+fn up_with_a_kubelet_crash(layout: &Layout) -> Result<()> {
+    let next_program = layout.directory.join("run/node-1/csi-node.json");
+    std::thread::scope(|scope| {
+        let crash = scope.spawn(|| {
+            wait_for("the first node", Duration::from_mins(2), || {
+                Ok(next_program.exists())
+            })?;
+            kill_program(layout, "node-1/kubelet")
+        });
+        up(layout, Options::default())?;
+        crash.join().map_err(|_| anyhow!("a thread panicked"))?
+    })?;
+    super::status::status(layout)
+}
+
+/// Sends SIGKILL to a program of the cluster, given as `OWNER/NAME`.
+fn kill_program(layout: &Layout, program: &str) -> Result<()> {
+    let record = fs::read(layout.directory.join(format!("run/{program}.json")))?;
+    let pid = serde_json::from_slice::<serde_json::Value>(&record)?["pid"].to_string();
+    run("kill", ["-KILL", &pid]).map(drop)
 }
 
 /// Whatever on the machine carries the name: looked for in the kernel's own tables, not where
@@ -323,15 +346,7 @@ impl Test<'_> {
                     "node-1/kubelet",
                     "node-1/containerd",
                 ] {
-                    let content = fs::read_to_string(
-                        self.layout
-                            .directory
-                            .join("run")
-                            .join(format!("{record}.json")),
-                    )?;
-                    let pid =
-                        serde_json::from_str::<serde_json::Value>(&content)?["pid"].to_string();
-                    run("kill", ["-KILL", &pid])?;
+                    kill_program(self.layout, record)?;
                 }
                 Ok(())
             },

@@ -73,11 +73,9 @@ pub fn up(layout: &Layout, options: Options) -> Result<()> {
         .control_plane
         .start_addons(layout, &cluster.hierarchies)?;
     step("nodes ready", || {
-        wait_for(
-            "nodes and their storage drivers",
-            Duration::from_mins(2),
-            || Ok(before.renewed(&kubectl, &started_nodes)? && nodes_ready(&kubectl)?),
-        )
+        supervise_nodes(layout, &cluster, || {
+            Ok(before.renewed(&kubectl, &started_nodes)? && nodes_ready(&kubectl)?)
+        })
     })?;
     note(&format!(
         "ready after {}; to use it:  eval \"$(cargo xtask cluster env --name {})\"",
@@ -85,6 +83,29 @@ pub fn up(layout: &Layout, options: Options) -> Result<()> {
         layout.name
     ));
     Ok(())
+}
+
+/// Restarts node programs that exit, as a service manager would, until `ready` holds.
+///
+/// A kubelet can exit after it has opened its port. For example, all kubelets of a machine replace
+/// the same device plugin socket when they start.
+fn supervise_nodes(
+    layout: &Layout,
+    cluster: &Configured,
+    ready: impl Fn() -> Result<bool>,
+) -> Result<()> {
+    let daemons = || cluster.nodes.iter().flat_map(NodePrograms::daemons);
+    wait_for(
+        "nodes and their storage drivers",
+        Duration::from_mins(2),
+        || {
+            daemons()
+                .try_for_each(|daemon| daemon.restart_if_exited(layout, &cluster.hierarchies))?;
+            ready()
+        },
+    )
+    // A test run removes the cluster, and the logs with it.
+    .inspect_err(|_| daemons().for_each(|daemon| eprintln!("{}", daemon.end_of_log(layout))))
 }
 
 /// Lets one run at a time change the cluster.

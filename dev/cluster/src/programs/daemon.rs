@@ -85,6 +85,16 @@ impl Daemon {
         Ok(Started::Now)
     }
 
+    /// Starts the program again if it has exited, and prints the end of its log.
+    pub fn restart_if_exited(&self, layout: &Layout, hierarchies: &Hierarchies) -> Result<()> {
+        if !self.is_running(layout) {
+            let (name, owner, log) = (&self.name, &self.owner, self.end_of_log(layout));
+            eprintln!("\nwarning: restarting {name} of {owner}, which exited:\n{log}");
+            self.ensure(layout, hierarchies)?;
+        }
+        Ok(())
+    }
+
     /// Kills what an interrupted start left: the same program in the same group, but in no record.
     /// Others in the group are its children, such as the shims of containers, and go on.
     fn kill_unrecorded(&self, members: &[Pid]) -> Result<()> {
@@ -213,7 +223,8 @@ impl Daemon {
             .join(format!("{}.json", self.name))
     }
 
-    fn end_of_log(&self, layout: &Layout) -> String {
+    /// The last lines of the log, followed by its path.
+    pub fn end_of_log(&self, layout: &Layout) -> String {
         let path = self.log(layout);
         let content = fs::read(&path).unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
