@@ -27,9 +27,10 @@ demo-fleet: ## Watch a hub over two clusters: one view, a page, a patch in waves
 clean-fleet: ## Remove the clusters of demo-fleet
 	for site in east west; do cargo xtask cluster down --name demo-$$site || exit 1; done
 
-check: lint unit ## The fast loop: lints and the tests that need no cluster
+check: ## The fast loop: lints and the unit tests that your changes can affect
+	cargo xtask check
 
-test: ## What CI runs: `check` and short tests with real engines on local clusters (needs root)
+test: ## What CI runs: lints, all unit tests and short tests with real engines on local clusters (needs root)
 	@CLUSTER=local dev/preflight rust cluster images tests
 	cargo xtask test
 

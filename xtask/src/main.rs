@@ -46,6 +46,8 @@ enum Command {
     Bench(bench::Arguments),
     /// Check formatting, lints, workflows and dependencies.
     Lint,
+    /// Run the lints, and the unit tests that the uncommitted changes can affect.
+    Check,
     /// Run the tests that need neither containers nor a cluster.
     Unit {
         /// Arguments of `cargo nextest run`, such as a part of a test's name.
@@ -91,6 +93,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Dist => dist::run(),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Lint => suite::check::lint(),
+        Command::Check => suite::check::run(),
         Command::Unit { arguments } => suite::check::unit(&arguments),
         Command::Test => suite::test::run(),
         Command::Qualify(arguments) => suite::qualify::run(&arguments),

@@ -1,5 +1,6 @@
 //! Lints and unit tests: everything that needs neither a container engine nor a cluster.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -13,6 +14,34 @@ use crate::cargo::cargo;
 const ACTIONLINT: &str = "1.7.12";
 const CARGO_DENY: &str = "0.19.0";
 const CARGO_NEXTEST: &str = "0.9.132";
+
+/// Runs the lints, and the unit tests that the uncommitted changes can affect.
+pub fn run() -> Result<()> {
+    lint()?;
+    let mut git = Command::new("git");
+    git.args(["ls-files", "--others", "--exclude-standard"]);
+    let untracked = capture(git.current_dir(checkout()))?;
+    let mut git = Command::new("git");
+    git.args(["diff", "--name-only", "--no-renames", "HEAD"]);
+    let modified = capture(git.current_dir(checkout()))?;
+    let Some(filter) = affected_tests(modified.lines().chain(untracked.lines())) else {
+        return unit(&[]);
+    };
+    println!("Testing only {filter}; `make unit` tests every crate");
+    unit(&["-E".to_owned(), filter])
+}
+
+/// A nextest filter for the changed crates, their dependents and the repository-wide checks.
+///
+/// Returns `None`, which means all tests, unless every changed path is inside `crates/`.
+fn affected_tests<'a>(changed: impl Iterator<Item = &'a str>) -> Option<String> {
+    let dependents = |path: &str| {
+        let (name, _) = path.strip_prefix("crates/")?.split_once('/')?;
+        Some(format!("rdeps(backlot-{name}) | "))
+    };
+    let crates: BTreeSet<_> = changed.map(dependents).collect::<Option<_>>()?;
+    (!crates.is_empty()).then(|| String::from_iter(crates) + "package(xtask)")
+}
 
 /// Checks formatting, Clippy lints, workflows and dependency policy.
 pub fn lint() -> Result<()> {
@@ -59,4 +88,20 @@ fn actionlint() -> Result<Command> {
     let module = format!("github.com/rhysd/actionlint/cmd/actionlint@v{ACTIONLINT}");
     go.args(["run", &module]);
     Ok(go)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_are_skipped_only_if_all_changes_belong_to_crates() {
+        let filter = |paths: &str| affected_tests(paths.split_whitespace());
+        assert_eq!(
+            filter("crates/core/src/a.rs crates/core/src/b.rs").unwrap(),
+            "rdeps(backlot-core) | package(xtask)"
+        );
+        assert_eq!(filter("crates/core/src/a.rs Cargo.lock"), None);
+        assert_eq!(filter(""), None);
+    }
 }
