@@ -31,7 +31,7 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
                 .with_context(|| format!("{member} of {}", profile.class))?;
         }
         database.verify(1, 20)?;
-        too_much(&database, mib).with_context(|| profile.class.clone())?;
+        impossible_edits(&database, mib).with_context(|| profile.class.clone())?;
         not_allowed(&database, mib).with_context(|| profile.class.clone())?;
         database.verify(1, 20)?;
         database.delete()?;
@@ -66,18 +66,34 @@ fn in_force(database: &Database, member: &str, mib: u64) -> Result<()> {
     Ok(())
 }
 
-/// A size that the nodes of the volumes do not have is refused before a pod is deleted.
-fn too_much(database: &Database, mib: u64) -> Result<()> {
+/// A size, scheduler or node pool that does not exist is reported, and no pod is deleted.
+fn impossible_edits(database: &Database, mib: u64) -> Result<()> {
     let before = pods(database)?;
-    database.edit(&json!({"resources": {"memory": "900Gi"}}))?;
-    wait_for("the refusal", Duration::from_mins(3), || {
-        Ok(database
-            .condition("Degraded")?
-            .filter(|(_, reason, message)| {
-                reason == "UpdateRefused" && message.contains("too little memory")
+    let original =
+        json!({"resources": {"memory": format!("{mib}Mi")}, "placement": {"schedulerName": null}});
+    for (edit, expected) in [
+        (
+            json!({"resources": {"memory": "900Gi"}}),
+            "too little memory",
+        ),
+        (
+            json!({"placement": {"schedulerName": "typo"}}),
+            "scheduled by typo",
+        ),
+    ] {
+        database.edit(&edit)?;
+        wait_for(expected, Duration::from_mins(3), || {
+            let degraded = database.condition("Degraded")?;
+            Ok(degraded.filter(|(_, reason, message)| {
+                reason == "UpdateRefused" && message.contains(expected)
             }))
-    })?;
-    database.edit(&json!({"resources": {"memory": format!("{mib}Mi")}}))?;
+        })?;
+        database.edit(&original)?;
+        database.wait_ready(database.profile.members)?;
+    }
+    database.edit(&json!({"placement": {"nodeSelector": {"pool": "missing"}}}))?;
+    database.wait_true("Stalled")?;
+    database.edit(&json!({"placement": {"nodeSelector": null}}))?;
     database.wait_ready(database.profile.members)?;
     ensure!(pods(database)? == before, "a member was taken down");
     unschedulable(database)

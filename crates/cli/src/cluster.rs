@@ -10,7 +10,7 @@ use clap::Args;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{ListParams, PostParams};
-use kube::config::KubeConfigOptions;
+use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -112,8 +112,19 @@ impl Way {
             Some(_) => Config::from_kubeconfig(&options).await?,
             None => Config::infer().await?,
         };
-        Ok(backlot_kubeio::proxy::from_environment(config).try_into()?)
+        let proxy_url = proxy_url(options.context);
+        Ok(backlot_kubeio::proxy::configure(config, proxy_url.as_deref()).try_into()?)
     }
+}
+
+/// The kubeconfig's `proxy-url` for a context, by default the current one.
+fn proxy_url(context: Option<String>) -> Option<String> {
+    let file = Kubeconfig::read().ok()?;
+    let name = context.or(file.current_context)?;
+    let context = file.contexts.into_iter().find(|it| it.name == name)?;
+    let name = context.context?.cluster;
+    let cluster = file.clusters.into_iter().find(|it| it.name == name)?;
+    cluster.cluster?.proxy_url
 }
 
 impl Named {

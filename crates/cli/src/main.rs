@@ -171,6 +171,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if let Err(error) = backlot_kubeio::proxy::normalize_environment() {
+        eprintln!("warning: cannot remove the empty entries of NO_PROXY: {error}");
+    }
     match Arguments::parse().command {
         Command::Manifest { file } => match manifest::check(&file) {
             Ok(report) => {

@@ -18,6 +18,8 @@ const FIRST_REVISION: u32 = 1;
 pub const BETWEEN_REVISIONS: u32 = 0;
 /// Seconds in which a new pod finds its volumes and a node.
 const PLACED_SECONDS: i64 = 10;
+/// Seconds in which a scheduler assigns a node or reports why it cannot, including volume provisioning.
+const SCHEDULED_SECONDS: i64 = 120;
 /// Seconds after its grace period in which a pod is still on its way out.
 const LATE_SECONDS: i64 = 60;
 
@@ -146,7 +148,20 @@ pub(crate) fn lasting_trouble(pod: &Pod, now: Timestamp) -> Option<String> {
     // The operator's clock may be late.
     let is_new = made
         .is_some_and(|made| (0..PLACED_SECONDS).contains(&(now.as_second() - made.0.as_second())));
-    trouble(pod).filter(|_| !is_new)
+    let reported = trouble(pod).filter(|_| !is_new);
+    reported.or_else(|| ignored_by_scheduler(pod, now))
+}
+
+/// A scheduler that does not run, or a scheduling gate, leaves a pod pending without an error.
+fn ignored_by_scheduler(pod: &Pod, now: Timestamp) -> Option<String> {
+    let age = now.as_second() - pod.creation_timestamp()?.0.as_second();
+    let scheduler = pod.spec.as_ref()?.scheduler_name.as_ref()?;
+    (!has_node(pod) && !has_started(pod) && age >= SCHEDULED_SECONDS).then(|| {
+        format!(
+            "scheduler {scheduler} has not assigned a node. Check that the scheduler runs, that the \
+             pod has no scheduling gates, and that its claims are bound"
+        )
+    })
 }
 
 /// Whether a node has taken the pod: something of it may run.
@@ -207,6 +222,18 @@ mod tests {
             ]},
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn a_pod_that_no_scheduler_handles_is_reported() {
+        let pod = serde_json::from_value(json!({
+            "metadata": {"creationTimestamp": Timestamp::UNIX_EPOCH},
+            "spec": {"containers": [], "schedulerName": "typo"},
+        }))
+        .unwrap();
+        let after = |seconds| lasting_trouble(&pod, Timestamp::from_second(seconds).unwrap());
+        assert_eq!(after(30), None);
+        assert!(after(180).unwrap().starts_with("scheduler typo has not"));
     }
 
     #[test]

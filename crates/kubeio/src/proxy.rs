@@ -3,36 +3,75 @@
 //! kube 5.0 compares `NO_PROXY` with the address of the proxy instead of that of the server.
 
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::{env, io};
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
 
-/// Applies `HTTPS_PROXY` and `NO_PROXY`, unless the kubeconfig sets another `proxy-url`.
+/// Sets the proxy: the kubeconfig's `proxy_url` if there is one, else by `HTTPS_PROXY` and `NO_PROXY`.
 #[must_use]
-pub fn from_environment(config: Config) -> Config {
-    let variable = |name: &str| {
-        let spellings = [name.to_owned(), name.to_lowercase()].into_iter();
-        let mut values = spellings.filter_map(|it| std::env::var(it).ok());
-        values.find(|it| !it.is_empty()).unwrap_or_default()
+pub fn configure(mut config: Config, proxy_url: Option<&str>) -> Config {
+    config.proxy_url = match proxy_url.filter(|it| !it.is_empty()) {
+        // kube has already rejected a malformed one.
+        Some(url) => url.parse().ok(),
+        None => select(
+            &config.cluster_url,
+            &variable("HTTPS_PROXY"),
+            &variable("NO_PROXY"),
+        ),
     };
-    select(config, &variable("HTTPS_PROXY"), &variable("NO_PROXY"))
+    config
 }
 
-fn select(mut config: Config, proxy: &str, no_proxy: &str) -> Config {
-    if config.proxy_url.is_some() && config.proxy_url != proxy.parse().ok() {
-        return config;
+/// Restarts this process if `NO_PROXY` has empty entries, which kube rejects. Call it first in `main`.
+///
+/// `NO_PROXY=$NO_PROXY,host` produces them, and safe Rust cannot change its own environment.
+///
+/// # Errors
+/// The program could not be executed again.
+pub fn normalize_environment() -> io::Result<()> {
+    let original = variable("NO_PROXY");
+    let entries: Vec<_> = original
+        .split(',')
+        .filter(|it| !it.trim().is_empty())
+        .collect();
+    let normalized = entries.join(",");
+    if normalized == original {
+        return Ok(());
     }
-    let matcher = Matcher::builder().https(proxy).no(no_proxy).build();
-    let is_direct = no_proxy == "*"
-        || is_loopback(&config.cluster_url)
-        || matcher.intercept(&config.cluster_url).is_none();
+    let mut program = Command::new(env::current_exe()?);
+    program.envs([("NO_PROXY", &normalized), ("no_proxy", &normalized)]);
+    Err(program.args(env::args_os().skip(1)).exec())
+}
+
+fn variable(name: &str) -> String {
+    let spellings = [name.to_owned(), name.to_lowercase()].into_iter();
+    let mut values = spellings.filter_map(|it| env::var(it).ok());
+    values.find(|it| !it.is_empty()).unwrap_or_default()
+}
+
+fn select(server: &Uri, proxy: &str, no_proxy: &str) -> Option<Uri> {
+    // The matcher does not support ports. Entries with another port keep it and match nothing.
+    let port = format!(":{}", server.port_u16().unwrap_or(443));
+    let hosts: Vec<_> = no_proxy
+        .split(',')
+        .map(|entry| {
+            entry
+                .trim()
+                .trim_end_matches(&port)
+                .trim_matches(['[', ']'])
+        })
+        .map(|host| host.strip_prefix("*.").unwrap_or(host))
+        .collect();
+    let matcher = Matcher::builder().https(proxy).no(hosts.join(",")).build();
+    if hosts.contains(&"*") || is_loopback(server) || matcher.intercept(server).is_none() {
+        return None;
+    }
     let scheme = if proxy.contains("://") { "" } else { "http://" };
-    config.proxy_url = format!("{scheme}{proxy}")
-        .parse()
-        .ok()
-        .filter(|_| !is_direct);
-    config
+    format!("{scheme}{proxy}").parse().ok()
 }
 
 fn is_loopback(server: &Uri) -> bool {
@@ -53,25 +92,20 @@ mod tests {
             ("10.0.0.1", ".corp.example", true),
             ("10.0.0.1", "other,10.0.0.0/8", false),
             ("10.0.0.1", "*", false),
+            ("10.0.0.1", "10.0.0.1:6443", false),
+            ("10.0.0.1", "10.0.0.1:443", true),
+            ("api.lab.example", "*.lab.example", false),
             ("api.lab.example", ".lab.example", false),
             ("127.0.0.1", "", false),
             ("[::1]", "", false),
         ] {
-            for inferred in [None, PROXY.parse().ok()] {
-                let mut config = Config::new(format!("https://{server}:6443").parse().unwrap());
-                config.proxy_url = inferred;
-                let selected = select(config, PROXY, no_proxy).proxy_url;
-                let expected = PROXY.parse().ok().filter(|_| is_proxied);
-                assert_eq!(selected, expected, "{server} {no_proxy}");
-            }
+            let url = format!("https://{server}:6443").parse().unwrap();
+            let expected = PROXY.parse().ok().filter(|_| is_proxied);
+            assert_eq!(
+                select(&url, PROXY, no_proxy),
+                expected,
+                "{server} {no_proxy}"
+            );
         }
-    }
-
-    #[test]
-    fn the_proxy_of_a_kubeconfig_is_kept() {
-        let mut config = Config::new(Uri::from_static("https://127.0.0.1:6443"));
-        let own = Some(Uri::from_static("socks5://localhost:1080"));
-        config.proxy_url.clone_from(&own);
-        assert_eq!(select(config, PROXY, "").proxy_url, own);
     }
 }

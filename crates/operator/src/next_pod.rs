@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Api, ListParams, PostParams};
 use kube::{Client, ResourceExt as _};
 
+const DEFAULT_SCHEDULER: &str = "default-scheduler";
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// Why `next` could not succeed the pod of the same name, with the remedy. `None` if no reason is known.
@@ -35,6 +36,16 @@ pub(crate) async fn blocker(
     {
         return Ok(Some(reason));
     }
+    if let Some(scheduler) = &spec.scheduler_name
+        && scheduler != DEFAULT_SCHEDULER
+        && spec.scheduler_name != running.scheduler_name
+        && !has_scheduled_a_pod(client, &pods, scheduler).await?
+    {
+        return Ok(Some(format!(
+            "no existing pod was scheduled by {scheduler}. Correct spec.placement.schedulerName, or \
+             run a pod with that scheduler in namespace {namespace} first"
+        )));
+    }
     for claim in claims(next) {
         let mut reasons = vec![];
         for node in nodes_of_local_volume(client, namespace, &claim).await? {
@@ -50,6 +61,21 @@ pub(crate) async fn blocker(
         }
     }
     Ok(None)
+}
+
+/// Kubernetes has no list of schedulers, so a scheduled pod is the only evidence that one exists.
+async fn has_scheduled_a_pod(
+    client: &Client,
+    in_namespace: &Api<Pod>,
+    scheduler: &str,
+) -> kube::Result<bool> {
+    let fields = format!("spec.schedulerName={scheduler},spec.nodeName!=");
+    let selected = ListParams::default().fields(&fields).limit(1);
+    let pods = match Api::<Pod>::all(client.clone()).list(&selected).await {
+        Err(kube::Error::Api(status)) if status.code == 403 => in_namespace.list(&selected).await,
+        pods => pods,
+    };
+    Ok(!pods?.items.is_empty())
 }
 
 /// The next pod has an image that its node may have to pull, and none of its pull Secrets exists.
@@ -288,6 +314,22 @@ mod tests {
                 .contains("no pull Secret it")
         );
         server.plant::<Secret>(json!({"metadata": pod["metadata"]}));
+        assert_eq!(reason(&server, &pod, Replace).await, "");
+    }
+
+    #[tokio::test]
+    async fn another_scheduler_must_have_scheduled_a_pod() {
+        let (server, mut pod) = node_and_pod();
+        server.plant::<Pod>(pod.clone());
+        pod["spec"]["schedulerName"] = json!("custom");
+        for (name, node) in [("pending", None), ("scheduled", Some("a"))] {
+            let found = reason(&server, &pod, Replace).await;
+            assert!(found.contains("spec.placement.schedulerName"), "{found}");
+            let mut other = pod.clone();
+            other["metadata"]["name"] = json!(name);
+            other["spec"]["nodeName"] = json!(node);
+            server.plant::<Pod>(other);
+        }
         assert_eq!(reason(&server, &pod, Replace).await, "");
     }
 

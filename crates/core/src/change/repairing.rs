@@ -36,7 +36,7 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         pod.map_or_else(is_unborn, is_stuck)
             || phase == Some(EnginePhase::Crashed)
             || has_failed(group, member)
-            || (is_subject && !group.is_ready(&member.name))
+            || (is_subject && !group.is_healthy(&member.name))
     };
     let members = &group.record.members;
     // What one member cannot run with must not reach those that could come back as they were.

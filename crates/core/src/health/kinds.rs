@@ -76,7 +76,12 @@ impl HealthRules for Database {
         let degraded = self.true_condition("Degraded");
         let mut groups = self.status.iter().flat_map(|it| &it.groups);
         let mut changes = groups.clone().flat_map(|group| &group.changes);
-        let is_updating = changes.any(|it| it.kind == ChangeKind::Update);
+        let is_updating = changes.any(|it| {
+            matches!(
+                it.kind,
+                ChangeKind::Update | ChangeKind::Move | ChangeKind::Rebuild
+            )
+        });
         let blocked = degraded.filter(|it| {
             let reason = &*it.reason;
             let stops_update = is_updating && reason == "PodNotStarting";

@@ -143,6 +143,32 @@ fn a_size_that_no_node_has_costs_one_member_and_reverting_recovers() {
 }
 
 #[test]
+fn a_revert_replaces_a_pod_whose_engine_runs_beside_a_broken_sidecar() {
+    let spec = json!({"members": 3, "resources": {"memory": "512Mi"}});
+    let mut world = World::ready(Shape::Quorum, spec);
+    let tolerations = json!([{"key": "pool", "operator": "Exists"}]);
+    let run = |world: &mut World| {
+        let mut broken = 0;
+        for _ in 0..40 {
+            let pods = world.objects.pods.iter_mut();
+            broken = 0;
+            for pod in pods.filter(|pod| json!(pod.spec).to_string().contains("pool")) {
+                let unready = serde_json::from_value(json!([{"type": "Ready", "status": "False"}]));
+                pod.status.get_or_insert_default().conditions = unready.unwrap();
+                broken += 1;
+            }
+            world.pass(Fault::default());
+            world.tick();
+        }
+        broken
+    };
+    world.edit(json!({"placement": {"tolerations": tolerations}}));
+    assert_eq!(run(&mut world), 1, "the update stops at the first member");
+    world.edit(json!({"placement": {"tolerations": null}}));
+    assert_eq!(run(&mut world), 0);
+}
+
+#[test]
 fn pods_that_never_started_are_made_again_when_the_spec_changes() {
     for shape in SHAPES {
         let mut world = World::new(

@@ -163,7 +163,7 @@ async fn connect(
     }))?;
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     config.auth_info = user;
-    let config = backlot_kubeio::proxy::from_environment(config);
+    let config = backlot_kubeio::proxy::configure(config, cluster.proxy_url.as_deref());
     Ok((config.try_into()?, lifetime))
 }
 
