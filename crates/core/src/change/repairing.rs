@@ -82,13 +82,18 @@ fn awaits_node(group: &Group<'_>, member: &MemberRecord) -> bool {
     let (snapshot, name) = (group.snapshot, &member.name);
     let images = group.revision_of(member).zip(group.wanted_revision());
     let start = group.change(ChangeKind::Join, name);
+    let Some(pod) = snapshot.objects.pod(name) else {
+        return false;
+    };
+    let is_starting =
+        start.is_some_and(|start| is_coming_up(snapshot, &group.wanted.manifest, start));
+    // No edit helps while the scheduler is down. The member that an update took down may go back.
+    let is_ignored = !pods::has_node(pod)
+        && pods::trouble(pod).is_none()
+        && group.change(ChangeKind::Update, name).is_none();
     member.state == MemberState::Joined
         && images.is_some_and(|(own, wanted)| own.image != wanted.image)
-        && snapshot
-            .objects
-            .pod(name)
-            .is_some_and(|pod| pods::unschedulable(pod).is_some())
-        && start.is_some_and(|start| is_coming_up(snapshot, &group.wanted.manifest, start))
+        && (is_ignored || (is_starting && pods::unschedulable(pod).is_some()))
 }
 
 /// Whether a member has the wanted revision and is down because of it: it was well before, its pod

@@ -4,6 +4,7 @@
 use backlot_core::snapshot::{Snapshot, UsableImage};
 use backlot_core::{reconcile, validate};
 use backlot_standard::verb::Verb;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use serde_json::json;
 
@@ -286,6 +287,26 @@ fn members_that_start_again_together_take_up_a_newer_image_one_by_one() {
         assert_eq!(others.count(), 2, "{shape:?}");
         world.settle();
         assert_eq!(images(&world), ["24"; 3], "{shape:?}");
+    }
+}
+
+#[test]
+fn members_that_wait_for_the_scheduler_keep_their_image() {
+    for shape in SHAPES {
+        let mut world = World::ready(shape, json!({"members": 3}));
+        for name in ["orders-0", "orders-1", "orders-2"] {
+            world.remove_pod(name);
+        }
+        world.pass(Fault::default());
+        for pod in &mut world.objects.pods {
+            pod.metadata.creation_timestamp = Some(Time(world.now));
+            pod.spec.as_mut().unwrap().scheduler_name = Some("default-scheduler".into());
+        }
+        world.publish(newer(&world, "1.2.4", "24"));
+        world.wait(3);
+        world.pass(Fault::default());
+        let revisions: Vec<_> = world.members().iter().map(|it| it.revision).collect();
+        assert_eq!(revisions, [1; 3], "{shape:?}");
     }
 }
 
