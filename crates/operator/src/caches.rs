@@ -356,6 +356,7 @@ fn slim_pod(pod: &mut Pod) {
 
 fn slim_pod_spec(pod: &mut Pod) {
     pod.spec = pod.spec.take().map(|spec| PodSpec {
+        scheduler_name: spec.scheduler_name.filter(|_| spec.node_name.is_none()),
         node_name: spec.node_name,
         image_pull_secrets: spec.image_pull_secrets,
         ..PodSpec::default()
@@ -454,4 +455,17 @@ fn slim_slice(slice: &mut EndpointSlice) {
 fn slim_budget(budget: &mut PodDisruptionBudget) {
     keep_own_annotations(budget);
     budget.status = None;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pending_pod_keeps_its_scheduler() {
+        let pod = serde_json::json!({"spec": {"containers": [], "schedulerName": "custom"}});
+        let mut pod = serde_json::from_value(pod).unwrap();
+        slim_pod(&mut pod);
+        assert_eq!(pod.spec.unwrap().scheduler_name.unwrap(), "custom");
+    }
 }

@@ -80,19 +80,20 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 /// After a stop all members may wait for nodes. With another image for all at once there would be no way back.
 fn awaits_node(group: &Group<'_>, member: &MemberRecord) -> bool {
     let (snapshot, name) = (group.snapshot, &member.name);
-    let images = group.revision_of(member).zip(group.wanted_revision());
-    let start = group.change(ChangeKind::Join, name);
-    let Some(pod) = snapshot.objects.pod(name) else {
+    let revisions = group.revision_of(member).zip(group.wanted_revision());
+    let Some(((own, wanted), pod)) = revisions.zip(snapshot.objects.pod(name)) else {
         return false;
     };
+    let start = group.change(ChangeKind::Join, name);
     let is_starting =
         start.is_some_and(|start| is_coming_up(snapshot, &group.wanted.manifest, start));
-    // No edit helps while the scheduler is down. The member that an update took down may go back.
+    // Only another scheduler helps while this one is down. The member that an update took down may go back.
     let is_ignored = !pods::has_node(pod)
         && pods::trouble(pod).is_none()
+        && own.placement.scheduler_name == wanted.placement.scheduler_name
         && group.change(ChangeKind::Update, name).is_none();
     member.state == MemberState::Joined
-        && images.is_some_and(|(own, wanted)| own.image != wanted.image)
+        && own.image != wanted.image
         && (is_ignored || (is_starting && pods::unschedulable(pod).is_some()))
 }
 

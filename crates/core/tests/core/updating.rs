@@ -307,6 +307,10 @@ fn members_that_wait_for_the_scheduler_keep_their_image() {
         world.pass(Fault::default());
         let revisions: Vec<_> = world.members().iter().map(|it| it.revision).collect();
         assert_eq!(revisions, [1; 3], "{shape:?}");
+        world.edit(json!({"placement": {"schedulerName": "other"}}));
+        world.pass(Fault::default());
+        let is_repaired = world.members().iter().all(|it| it.revision > 1);
+        assert!(is_repaired, "{shape:?}");
     }
 }
 
