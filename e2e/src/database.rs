@@ -434,20 +434,8 @@ impl Database {
 
     /// Waits until an act is done; fails when it never will be.
     pub fn wait_complete(&self, operation: &str) -> Result<()> {
-        let what = format!("operation {operation}");
-        let is_done = wait_for(&what, Duration::from_mins(2), || {
-            let object = self.kubectl.get("operation", operation)?;
-            let conditions = object.context("it is gone")?["status"]["conditions"].clone();
-            let is = |kind: &str| {
-                let mut all = conditions.as_array().into_iter().flatten();
-                all.any(|condition| condition["type"] == kind && condition["status"] == "True")
-            };
-            if is("Failed") {
-                return Ok(Some(Err(conditions)));
-            }
-            Ok(is("Complete").then_some(Ok(())))
-        })?;
-        is_done.map_err(|conditions| anyhow::anyhow!("{what} failed: {conditions}"))
+        self.kubectl
+            .wait_complete("operation", operation, Duration::from_mins(2))
     }
 
     /// Deletes the Database and waits until it and its pods are gone.

@@ -36,8 +36,8 @@ pub fn shell(database: &Database, member: &str, script: &str) -> Result<String> 
     database.kubectl.run(&exec)
 }
 
-/// Fills a member's first volume and kills its engine; answers the file that takes the room.
-pub fn fill(database: &Database, member: &str) -> Result<String> {
+/// Mount path of a member's first volume.
+fn volume_path(database: &Database, member: &str) -> Result<String> {
     let pod = database.kubectl.get("pod", member)?.context("no pod")?;
     let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
     let claimed = pod["spec"]["volumes"].as_array().into_iter().flatten();
@@ -46,7 +46,23 @@ pub fn fill(database: &Database, member: &str) -> Result<String> {
     let mut mounts = mounts.into_iter().flatten();
     let mount = mounts.find(|mount| mount["name"] == *volume);
     let path = mount.and_then(|mount| mount["mountPath"].as_str());
-    let path = path.context("no mount")?;
+    path.map(str::to_owned).context("no mount")
+}
+
+/// Resizes a file on a member's first volume so that the volume is at least `percent` full.
+pub fn fill_to(database: &Database, member: &str, percent: u8) -> Result<()> {
+    let path = volume_path(database, member)?;
+    let script = format!(
+        "set -e; cd {path}; : >occupied; set -- $(df -Pk . | tail -n 1)
+        missing=$(($2 * {percent} / 100 - $3))
+        [ $missing -le 0 ] || fallocate -l ${{missing}}K occupied"
+    );
+    shell(database, member, &script).map(drop)
+}
+
+/// Fills a member's first volume and kills its engine; answers the file that takes the room.
+pub fn fill(database: &Database, member: &str) -> Result<String> {
+    let path = volume_path(database, member)?;
     let shell = |script: &str| shell(database, member, script);
     shell(&format!("cat /dev/zero >{path}/ballast 2>/dev/null; true"))?;
     let free = shell(&format!("df -Pk {path} | awk 'END {{ print $4 }}'"))?;

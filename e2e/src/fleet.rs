@@ -206,6 +206,12 @@ impl Site {
     ) -> Result<Database> {
         let database = Database::new(&self.kubectl(namespace), name, profile);
         database.kubectl.make_namespace()?;
+        database.kubectl.run(&[
+            "label",
+            "namespace",
+            namespace,
+            "backlot.dev/hub-may-create=true",
+        ])?;
         database
             .kubectl
             .apply(&database.manifest(members).to_string())?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use backlot_standard::refusal::Refusal;
 
 use crate::database::{Database, now_milliseconds};
 use crate::kubectl::wait_for;
@@ -45,6 +46,11 @@ impl<'a> Knocker<'a> {
     /// Writes once. `how`: the binding's directory, and then `clear` to do without TLS.
     pub fn once(&self, how: &str) -> Result<()> {
         self.run(&format!("sh /tmp/once {how}")).map(drop)
+    }
+
+    /// Like [`Self::once`], but the write must be refused for this reason.
+    pub fn expect_refusal(&self, expected: Refusal, how: &str) -> Result<()> {
+        self.0.expect_refusal(expected, self.once(how))
     }
 
     /// Does something while it writes; answers how many writes there were, and what those said that failed.

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use serde_json::Value;
 
 /// kubectl in one namespace.
@@ -136,6 +136,23 @@ impl Kubectl {
             }
             Ok(Some(()))
         })
+    }
+
+    /// Waits until an Operation or a Backup is `Complete`. Fails at once if it is `Failed`.
+    pub fn wait_complete(&self, kind: &str, name: &str, limit: Duration) -> Result<()> {
+        wait_for(&format!("{kind} {name}"), limit, || {
+            let object = self.get(kind, name)?.context("it is gone")?;
+            let conditions = &object["status"]["conditions"];
+            let is = |kind: &str| {
+                let mut all = conditions.as_array().into_iter().flatten();
+                all.any(|condition| condition["type"] == kind && condition["status"] == "True")
+            };
+            if is("Failed") {
+                return Ok(Some(Err(anyhow!("{kind} {name} failed: {conditions}"))));
+            }
+            ensure!(is("Complete"), "{}", conditions[0]["message"]);
+            Ok(Some(Ok(())))
+        })?
     }
 
     /// Makes the namespace, with Pod Security *restricted* enforced, if it is not there.

@@ -2,6 +2,7 @@
 //! kubectl and the binding Secrets. Invariant: nothing here knows a database engine; what differs
 //! by type is data beside its image (`images/<type>/test/`).
 
+pub mod application;
 pub mod browser;
 pub mod cluster;
 pub mod database;
@@ -14,6 +15,7 @@ pub mod load;
 pub mod markdown;
 pub mod outside;
 pub mod profile;
+pub mod refusal;
 pub mod registry;
 pub mod store;
 pub mod workstation;

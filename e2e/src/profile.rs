@@ -1,6 +1,7 @@
 //! What a generic test needs to know of a type, as data beside its image:
 //! `images/<type>/test/e2e.json` and `images/<type>/test/client`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -9,8 +10,9 @@ use backlot_standard::binding::Told;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::link::Links;
-use backlot_standard::manifest::{Leadership, Manifest};
+use backlot_standard::manifest::{Elections, Leadership, Manifest};
 use backlot_standard::metrics::Panel;
+use backlot_standard::refusal::Refusals;
 use serde::Deserialize;
 
 /// Facts of a type for generic tests.
@@ -62,6 +64,9 @@ pub struct Profile {
     /// Objects that can be declared, each of which may need those before it.
     #[serde(default)]
     pub objects: Vec<Declared>,
+    /// The workloads of `test/stress.py` that the soak runs.
+    #[serde(default)]
+    pub stress: BTreeMap<String, StressSettings>,
     /// What the image's manifest says of changes.
     #[serde(skip)]
     pub offers: Offers,
@@ -81,6 +86,18 @@ pub struct Profile {
     pub restart: Option<(String, String)>,
 }
 
+/// The settings of a database that is tested under a stress workload.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StressSettings {
+    /// CPU limit of a member.
+    pub cpu: Option<String>,
+    /// Memory of a member in Mi, if the profile's is too small.
+    pub memory: Option<String>,
+    /// `spec.config`.
+    pub config: BTreeMap<String, String>,
+}
+
 /// What a manifest says of changes.
 #[derive(Clone, Debug, Default)]
 pub struct Offers {
@@ -88,6 +105,10 @@ pub struct Offers {
     pub version: String,
     /// Whether one member is the leader.
     pub has_leader: bool,
+    /// Who elects the leader.
+    pub elections: Elections,
+    /// The error texts of refused clients.
+    pub refusals: Refusals,
     /// From where it is upgraded.
     pub upgrade: Upgrade,
     /// What it takes more of while it runs.
@@ -181,6 +202,8 @@ impl Profile {
             backup: manifest.backup,
             offers: Offers {
                 has_leader,
+                elections: manifest.elections,
+                refusals: manifest.refusals,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
                 version: manifest.version,
                 upgrade: manifest.upgrade,
@@ -213,6 +236,11 @@ impl Profile {
     /// Whether clients outside the Kubernetes cluster can use it.
     pub fn can_be_exposed(&self) -> bool {
         self.offers.discovery != Some(Told::Name)
+    }
+
+    /// Whether the agents elect its leader.
+    pub fn agents_elect(&self) -> bool {
+        self.offers.elections == Elections::Agent
     }
 
     /// Whether it can be mirrored.

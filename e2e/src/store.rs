@@ -11,10 +11,15 @@ use crate::kubectl::Kubectl;
 
 /// Creates a store that is named after the namespace, and returns its name.
 pub fn create(kubectl: &Kubectl) -> Result<String> {
+    create_with_size(kubectl, "1Gi")
+}
+
+/// Like [`create`], on a claim of this size.
+pub fn create_with_size(kubectl: &Kubectl, size: &str) -> Result<String> {
     let name = kubectl.namespace.clone();
     let metadata = json!({"name": name, "namespace": SYSTEM});
     let claim =
-        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
     let namespaces = json!({"matchLabels": {"kubernetes.io/metadata.name": name}});
     let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
         {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": claim},

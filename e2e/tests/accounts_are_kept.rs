@@ -8,6 +8,7 @@ use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::load::Load;
+use backlot_e2e::refusal::Refusal;
 use backlot_standard::accounts::{Access, Grant};
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         let reader = account(&scene, &load.database, "reader", read)?;
         reader.verify(1, 30)?;
         let (knocker, looker) = (Knocker::new(&writer)?, Knocker::new(&reader)?);
-        ensure!(looker.once("/bindings/db").is_err(), "a reader writes");
+        looker.expect_refusal(Refusal::Authorization, "/bindings/db")?;
 
         rotate(&writer, &knocker)?;
         lend(&scene, &load.database, write)?;
@@ -41,20 +42,7 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
         load.order("restart", &[])?;
         writer.write(31, 40)?;
         reader.verify(1, 40)?;
-        let elsewhere = Grant {
-            name: "app".to_owned(),
-            ..read.clone()
-        };
-        scene.kubectl.patch(
-            "account",
-            "reader",
-            &json!({"spec": {"grants": [elsewhere]}}),
-        )?;
-        says(&reader, "reader", "can connect")?;
-        ensure!(
-            reader.client(&["verify", "21", "40"]).is_err(),
-            "a grant that was taken back holds"
-        );
+        revoke(&scene, &reader, read)?;
 
         scene
             .kubectl
@@ -76,14 +64,38 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
                 .kubectl
                 .run(&["wait", "--for=delete", "account/writer", "--timeout=60s"])?;
         }
-        ensure!(
-            knocker.once("/tmp/kept").is_err(),
-            "an account that was deleted writes"
-        );
+        knocker.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
         load.database.verify(1, 20)?;
         scene.clean_up()?;
     }
     Ok(())
+}
+
+/// The client uses a copy of the binding, because the new grant may point the original elsewhere.
+fn revoke(scene: &Scene, reader: &Database, read: &Grant) -> Result<()> {
+    let binding = scene
+        .kubectl
+        .get("secret", reader.binding())?
+        .unwrap_or_default();
+    let copy = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "revoked"}, "data": binding["data"]});
+    scene.kubectl.apply(&copy.to_string())?;
+    let client = reader.with_binding("revoked");
+    client.start_client(&scene.image("client")?)?;
+    client.verify(21, 40)?;
+    let elsewhere = Grant {
+        name: "app".to_owned(),
+        ..read.clone()
+    };
+    scene.kubectl.patch(
+        "account",
+        "reader",
+        &json!({"spec": {"grants": [elsewhere]}}),
+    )?;
+    says(reader, "reader", "can connect")?;
+    client.expect_refusal(
+        Refusal::Authorization,
+        client.client(&["verify", "21", "40"]),
+    )
 }
 
 /// Makes an Account, and an application that has its binding.
@@ -126,7 +138,7 @@ fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
         writer.refresh_binding()?;
         says(writer, "writer", "can connect")
     })?;
-    ensure!(knocker.once("/tmp/kept").is_err(), "the old password holds");
+    knocker.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
     Ok(())
 }
 

@@ -8,8 +8,12 @@ use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Scene, backlot, profiles, scene};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::refusal::{Refusal, fails_with};
 use backlot_e2e::store::{self, moment};
 use serde_json::json;
+
+/// The first record of the writer that runs during a backup.
+const CONCURRENT: u32 = 100_000;
 
 #[test]
 fn what_was_backed_up_is_restored() -> Result<()> {
@@ -36,7 +40,7 @@ fn what_was_backed_up_is_restored() -> Result<()> {
             .edit(&json!({"backup": {"store": store, "logArchive": has_log, "verify": "daily"}}))?;
         tell(&source.wait_true("Protected")?);
         source.wait_ready(profile.members)?;
-        tell(&back_up_under_writes(&source)?);
+        let acknowledged = back_up_under_writes(&source)?;
         if backup.volume_snapshots {
             tell(&restore_a_volume_snapshot(
                 &scene, &source, &store, has_log,
@@ -55,6 +59,7 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         is_found_when_all_is_gone(&source, &store)?;
         let copy = source.restore("copy", &json!({"store": store, "backup": "by-hand"}))?;
         tell(&has_just(&scene, &copy, 100)?);
+        copy.verify(CONCURRENT, acknowledged)?;
         refuses(&scene, &copy, &password)?;
         copy.edit(&json!({"members": profile.members}))?;
         copy.wait_ready(profile.members)?;
@@ -91,9 +96,11 @@ fn is_verified(source: &Database) -> Result<()> {
 }
 
 /// Makes the backup `by-hand` with the records up to 100, while far later ones are written.
-fn back_up_under_writes(source: &Database) -> Result<String> {
-    source.start_writing(100_000)?;
+/// Returns the last of those that was acknowledged before the backup began.
+fn back_up_under_writes(source: &Database) -> Result<u32> {
+    source.start_writing(CONCURRENT)?;
     source.write(51, 100)?;
+    let (_, acknowledged) = wait_for("a write", LIMIT, || Ok(source.written()?.pop()))?;
     let backup = json!({
         "apiVersion": "backlot.dev/v1alpha1", "kind": "Backup",
         "metadata": {"name": "by-hand"}, "spec": {"database": source.name},
@@ -106,9 +113,9 @@ fn back_up_under_writes(source: &Database) -> Result<String> {
         "--timeout=5m",
     ]);
     let table = source.kubectl.run(&["get", "backups"])?;
-    waited.with_context(|| table.clone())?;
+    waited.context(table)?;
     source.stop_writing()?;
-    Ok(table)
+    Ok(acknowledged)
 }
 
 /// A scheduled snapshot has the records up to 100, and with the log a moment after it.
@@ -190,10 +197,7 @@ fn mask_by_an_image(scene: &Scene, source: &Database, store: &str) -> Result<Str
         assert!(!is_reached, "the copy can be reached without its mask");
         Ok(said.filter(|said| said.1 == "MaskFailed"))
     })?;
-    ensure!(
-        copy.edit(&json!({"restoreFrom": null})).is_err(),
-        "the mask can be taken away"
-    );
+    fails_with(copy.edit(&json!({"restoreFrom": null})), "has a maskImage")?;
     offer(&profile.client()?)?;
     has_just(scene, &copy, 101)
 }
@@ -221,10 +225,7 @@ fn restore_in_place(scene: &Scene, copy: &Database, store: &str) -> Result<Strin
         Ok(copy.verify(1, 1).ok())
     })?;
     copy.verify(1, 100)?;
-    ensure!(
-        copy.client(&["verify", "101", "101"]).is_err(),
-        "nothing was restored"
-    );
+    copy.verify_missing(101)?;
     copy.write(101, 105)?;
     apply("--for=condition=Failed")?;
     copy.verify(1, 105)?;
@@ -267,6 +268,8 @@ fn restore_across_a_failover(scene: &Scene, source: &Database, store: &str) -> R
     // No write follows: the engine finds nothing after this moment at which to stop.
     let copy = source.restore("latest", &json!({"store": store, "time": moment()}))?;
     has_just(scene, &copy, 200)?;
+    let (_, during_backup) = source.written()?.pop().context("nothing was written")?;
+    copy.verify(CONCURRENT, during_backup)?;
     copy.delete()?;
     Ok(before)
 }
@@ -276,12 +279,7 @@ fn has_just(scene: &Scene, copy: &Database, last: u32) -> Result<String> {
     let told = copy.wait_true("Restored")?;
     copy.start_client(&scene.image("client")?)?;
     copy.verify(1, last)?;
-    let next = (last + 1).to_string();
-    ensure!(
-        copy.client(&["verify", &next, &next]).is_err(),
-        "{} has record {next}",
-        copy.name
-    );
+    copy.verify_missing(last + 1)?;
     Ok(told)
 }
 
@@ -307,9 +305,9 @@ fn refuses(scene: &Scene, copy: &Database, password: &str) -> Result<()> {
     scene.kubectl.apply(&old.to_string())?;
     let intruder = copy.with_binding("old-binding");
     intruder.start_client(&scene.image("client")?)?;
-    ensure!(
-        intruder.client(&["verify", "1", "1"]).is_err(),
-        "the source's password opens the copy"
-    );
+    intruder.expect_refusal(
+        Refusal::Authentication,
+        intruder.client(&["verify", "1", "1"]),
+    )?;
     Ok(())
 }

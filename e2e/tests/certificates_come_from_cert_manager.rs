@@ -12,6 +12,7 @@ use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::outside::{Daemon, within};
 use backlot_e2e::profile::checkout;
+use backlot_e2e::refusal::Refusal;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -57,10 +58,7 @@ fn an_issuer_signs_renews_and_changes_its_authority_without_a_failed_write() -> 
                 Ok((trusted(&database)? == second).then_some(()))
             })
         })?;
-        ensure!(
-            knocker.once("/tmp/kept").is_err(),
-            "the old authority still signs"
-        );
+        knocker.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
         database.verify(1, 20)?;
         scene.clean_up()?;
     }

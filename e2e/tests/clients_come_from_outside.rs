@@ -74,7 +74,7 @@ impl Visitor<'_> {
         self.outlives_the_leader("PodAddress")?;
         database.edit(&json!({"exposure": null}))?;
         database.wait_ready(self.load.members)?;
-        self.until("the name is gone", false, "getent hosts $(cat host)")?;
+        self.until("the name is gone", "getent hosts $(cat host); [ $? = 2 ]")?;
         let is_inside = |it: &Value| {
             it["spec"]["type"] == "ClusterIP" && it["metadata"]["annotations"].is_null()
         };
@@ -103,17 +103,17 @@ impl Visitor<'_> {
         self.outlives_the_leader("LoadBalancer")?;
         let knock =
             "getent hosts $(cat host) && timeout 3 bash -c ': < /dev/tcp/$(cat host)/$(cat port)'";
-        self.until("it is let in", true, knock)?;
+        self.until("it is let in", knock)?;
         allow("10.9.0.0/16")?;
-        self.until("it is kept out", false, knock)
+        // Packets from other sources are dropped, so `timeout` ends the attempt.
+        self.until("it is kept out", &format!("{knock}; [ $? = 124 ]"))
     }
 
-    fn until(&self, what: &str, succeeds: bool, script: &str) -> Result<()> {
+    fn until(&self, what: &str, script: &str) -> Result<()> {
         wait_for(what, Duration::from_mins(2), || {
-            match self.outside.run(&self.load.database, script) {
-                Err(error) if succeeds => Err(error),
-                outcome => Ok((outcome.is_ok() == succeeds).then_some(())),
-            }
+            self.outside
+                .run(&self.load.database, script)
+                .map(|_| Some(()))
         })
     }
 
@@ -121,7 +121,6 @@ impl Visitor<'_> {
         self.last += 1;
         self.until(
             "a write from outside",
-            true,
             &format!("sh /tmp/client write {0} {0}", self.last),
         )
     }
@@ -130,15 +129,11 @@ impl Visitor<'_> {
         let database = &self.load.database;
         database.wait_ready(self.load.members)?;
         has_its_binding(database)?;
-        self.until("the name is known", true, "getent hosts $(cat host)")?;
+        self.until("the name is known", "getent hosts $(cat host)")?;
         self.write()?;
         if database.profile.script("once").is_some() {
             Knocker::new(database)?;
-            self.until(
-                "a client that checks the name",
-                true,
-                "sh /tmp/once /bindings/db",
-            )?;
+            self.until("a client that checks the name", "sh /tmp/once /bindings/db")?;
         }
         let lost = database
             .leader()?
@@ -156,7 +151,6 @@ impl Visitor<'_> {
         self.write()?;
         self.until(
             "all is there",
-            true,
             &format!("sh /tmp/client verify 1 {}", self.last),
         )?;
         println!(

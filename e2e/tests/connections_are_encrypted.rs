@@ -10,6 +10,7 @@ use backlot_e2e::faults::shell;
 use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::load::Load;
+use backlot_e2e::refusal::Refusal;
 use serde_json::{Value, json};
 
 #[test]
@@ -29,10 +30,7 @@ fn tls_comes_and_changes_without_a_restart_or_a_failed_write() -> Result<()> {
         knocker.unharmed("Optional", || edit(json!({"mode": "Optional"})))?;
         knocker.once("/bindings/db clear")?;
         knocker.unharmed("Required", || edit(json!({"mode": "Required"})))?;
-        ensure!(
-            knocker.once("/bindings/db clear").is_err(),
-            "clear text is taken"
-        );
+        knocker.expect_refusal(Refusal::Plaintext, "/bindings/db clear")?;
         knocker.keep()?;
         knocker.unharmed("another authority", || {
             edit(json!({"rotation": {"requestId": "1", "overlap": "20s"}}))?;
@@ -40,10 +38,7 @@ fn tls_comes_and_changes_without_a_restart_or_a_failed_write() -> Result<()> {
             database.refresh_binding()?;
             says(database, "refused$")
         })?;
-        ensure!(
-            knocker.once("/tmp/kept").is_err(),
-            "the old authority still signs"
-        );
+        knocker.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
         knocker.unharmed("two renewals", || {
             renewed(database, || edit(json!({"duration": "1m"})))?;
             renewed(database, || Ok(()))
@@ -97,10 +92,7 @@ fn expires(load: &Load, knocker: &Knocker<'_>) -> Result<()> {
     scale(&json!(0))?;
     let without = || {
         sleep(Duration::from_secs(75));
-        ensure!(
-            knocker.once("/bindings/db").is_err(),
-            "the certificate has not expired"
-        );
+        knocker.expect_refusal(Refusal::Certificate, "/bindings/db")?;
         let before = load.containers()?;
         // The command may end with the container.
         drop(shell(database, &leader, "kill 1"));

@@ -8,6 +8,7 @@ use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
+use backlot_e2e::refusal::Refusal;
 use backlot_e2e::store;
 use serde_json::json;
 
@@ -38,10 +39,11 @@ fn keys_and_passwords_are_replaced_without_a_restart_or_a_failed_write() -> Resu
         knocker.unharmed("keys and passwords", || rotate(&load, "1", "24h"))?;
         knocker.once("/tmp/kept").context("no overlap")?;
         rotate(&load, "2", "0s")?;
-        ensure!(
-            knocker.once("/tmp/kept").is_err() == profile.offers.rotates,
-            "the old password"
-        );
+        if profile.offers.rotates {
+            knocker.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
+        } else {
+            knocker.once("/tmp/kept")?;
+        }
         ensure!(
             secret()?["ca.key"] != before["ca.key"],
             "the key is the old one"

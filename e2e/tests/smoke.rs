@@ -4,11 +4,12 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use backlot_e2e::cluster::{Scene, profiles, scene};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::refusal::Refusal;
 use backlot_e2e::store;
 use serde_json::json;
 
@@ -59,10 +60,7 @@ fn tls_is_required(_: &Scene, database: &Database) -> Result<()> {
     database.wait_true("Encrypted")?;
     let client = Knocker::new(database)?;
     client.once("/bindings/db")?;
-    ensure!(
-        client.once("/bindings/db clear").is_err(),
-        "a plaintext connection was accepted"
-    );
+    client.expect_refusal(Refusal::Plaintext, "/bindings/db clear")?;
     Ok(())
 }
 
@@ -86,10 +84,7 @@ fn grants_are_enforced(scene: &Scene, database: &Database) -> Result<()> {
     Knocker::new(&writer)?.once("/bindings/db")?;
     let reader = connect_as("reader", read)?;
     reader.verify(1, RECORDS)?;
-    ensure!(
-        Knocker::new(&reader)?.once("/bindings/db").is_err(),
-        "a read-only account can write"
-    );
+    Knocker::new(&reader)?.expect_refusal(Refusal::Authorization, "/bindings/db")?;
     Ok(())
 }
 
@@ -107,10 +102,7 @@ fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Resu
     restored.start_client(&scene.image("client")?)?;
     restored.verify(1, RECORDS)?;
     restored.verify(101, 110)?;
-    ensure!(
-        restored.client(&["verify", "111", "111"]).is_err(),
-        "the restored database has a record from after the target time"
-    );
+    restored.verify_missing(111)?;
     Ok(())
 }
 

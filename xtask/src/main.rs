@@ -5,6 +5,7 @@ mod cargo;
 mod chart;
 mod demo;
 mod demo_fleet;
+mod disruption;
 mod dist;
 mod e2e;
 mod image;
@@ -13,6 +14,7 @@ mod mutants;
 mod parallel;
 mod push;
 mod sign;
+mod soak;
 mod suite;
 
 use std::process::ExitCode;
@@ -60,6 +62,8 @@ enum Command {
     Qualify(suite::qualify::Arguments),
     /// Run end-to-end scenarios on a local cluster with real engines.
     E2e(e2e::Arguments),
+    /// Cross stress workloads with every lifecycle operation and fault, on a local cluster.
+    Soak(soak::Arguments),
     /// Break the rules of elections one by one: a test must notice each.
     Mutants,
     /// One operator, several databases: create, use, change, break, verify.
@@ -98,6 +102,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Test => suite::test::run(),
         Command::Qualify(arguments) => suite::qualify::run(&arguments),
         Command::E2e(arguments) => e2e::run(&arguments),
+        Command::Soak(arguments) => soak::run(&arguments),
         Command::Mutants => mutants::run(),
         Command::DemoFleet(types) => demo_fleet::run(&types),
         Command::Demo(arguments) => demo::run(&arguments),

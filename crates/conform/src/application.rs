@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::Value;
@@ -166,11 +167,22 @@ impl Kit {
             return Ok(said);
         }
         let complaint = String::from_utf8_lossy(&output.stderr);
-        let complaint: Vec<&str> = complaint.trim().lines().rev().take(3).collect();
+        let complaint: Vec<&str> = complaint.trim().lines().rev().take(6).collect();
         bail!(
             "workload {mode} {records}: {said} {}",
             complaint.join(" | ")
         )
+    }
+
+    /// Fails unless the workload's `outcome` is this refusal. `attempt` describes what it tried.
+    pub fn expect_refusal<T>(
+        &self,
+        expected: Refusal,
+        attempt: &str,
+        outcome: Result<T>,
+    ) -> Result<()> {
+        let checked = self.claims.manifest.refusals.check(expected, outcome);
+        checked.or_else(|why| bail!("{attempt}: {why}"))
     }
 
     /// Waits for a client in a container, which is killed after `limit`.

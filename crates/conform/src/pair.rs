@@ -12,6 +12,7 @@ use backlot_api::link::{
     DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, Family, LinkGrant, LinkHalf,
     LinkHalfStatus, LinkRole, Side,
 };
+use backlot_standard::refusal::{Refusal, reports_missing_records};
 use backlot_standard::verb::Verb;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -207,7 +208,14 @@ impl Pair {
     /// Whether some of so many records are missing there. Fails if the mirror cannot be read, which would prove nothing.
     pub fn mirror_lacks(&self, records: u32) -> Result<bool> {
         self.wait_read("the mirror can be read", 1)?;
-        Ok(self.read_mirror(records)?.is_err())
+        let Err(output) = self.read_mirror(records)? else {
+            return Ok(false);
+        };
+        ensure!(
+            reports_missing_records(&output),
+            "the mirror cannot be read: {output}"
+        );
+        Ok(true)
     }
 
     /// The writer has all records and takes more, which arrive at the mirror.
@@ -252,11 +260,12 @@ impl Pair {
     /// The mirror acknowledges no write, and no member of it says that it would.
     pub fn mirror_refuses_writes(&self) -> Result<()> {
         let written = self.on_mirror("write", 1, self.time_to_write(1)?)?;
-        ensure!(
-            written.is_err(),
-            "{} is not the writer, and acknowledges a write",
-            self.mirror.name
-        );
+        let attempt = format!("a write to {}, which is not the writer", self.mirror.name);
+        self.mirror.expect_refusal(
+            Refusal::ReadOnly,
+            &attempt,
+            written.map_err(anyhow::Error::msg),
+        )?;
         for member in self.mirror.bound_members() {
             let output = self.mirror.call(&member, Verb::Role, &[])?.result.output;
             ensure!(

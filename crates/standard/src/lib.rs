@@ -17,6 +17,7 @@ pub mod manifest;
 pub mod metrics;
 pub mod objects;
 pub mod operation;
+pub mod refusal;
 pub mod request;
 pub mod result;
 pub mod rotation;
@@ -33,7 +34,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC §12).
-pub const STANDARD: &str = "0.11";
+pub const STANDARD: &str = "0.12";
 
 /// Whether an image that states `standard` can be run by this build: same major version, a minor
 /// version not newer than ours.

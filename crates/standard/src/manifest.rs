@@ -14,6 +14,7 @@ use crate::binding::{Binding, Discovery, SecretSpec};
 use crate::changes::{Resource, Task, Upgrade};
 use crate::config::Setting;
 use crate::metrics::Metrics;
+use crate::refusal::Refusals;
 use crate::tls::Tls;
 use crate::verb::{Verb, VerbOverride};
 
@@ -64,6 +65,9 @@ pub struct Manifest {
     /// What accounts can be; absent where the image has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
+    /// Error texts by which tests recognize a refused client.
+    #[serde(default, skip_serializing_if = "Refusals::is_empty")]
+    pub refusals: Refusals,
     /// Kinds of objects that people may declare, by the engine's word for them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, crate::objects::ObjectKind>,

@@ -34,4 +34,22 @@ spec:
       from:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: backlot-operator}
+---
+# A masking image reads unmasked data. It may reach only database members and DNS.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: backlot-mask
+  namespace: {{ .Release.Namespace }}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: backlot-mover, app.kubernetes.io/component: mask}
+  policyTypes: [Ingress, Egress]
+  egress:
+    - to:
+        - namespaceSelector: {}
+          podSelector:
+            matchExpressions: [{key: backlot.dev/cluster-uid, operator: Exists}]
+    # Any address, because a node-local DNS cache is not a pod. OpenShift's DNS uses port 5353.
+    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}, {port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
 {{- end }}

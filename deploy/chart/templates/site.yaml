@@ -59,6 +59,10 @@ spec:
         oldObject != null ? dyn(oldObject) :
           dyn({'metadata': dyn({}), 'spec': dyn({'deletionPolicy': dyn('Retain'), 'paused': dyn(false), 'placement': dyn({})})})
   validations:
+    - message: A hub creates Databases only in namespaces with the label backlot.dev/hub-may-create=true.
+      expression: >-
+        variables.isHalf || oldObject != null ||
+        namespaceObject.metadata.?labels[?'backlot.dev/hub-may-create'].orValue('') == 'true'
     - message: A hub sets only the spec of a LinkHalf.
       expression: >-
         !variables.isHalf ||

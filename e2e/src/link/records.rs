@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use backlot_standard::refusal::Refusal;
 
 use super::{LIMIT, Link, Side};
 use crate::database::{Database, now_milliseconds};
@@ -78,13 +79,13 @@ impl Link<'_> {
             .profile
             .script("once")
             .context("the type has no test/once")?;
-        let write = |side| shell(self.end(side), &format!("set -- /bindings/db\n{once}"));
+        // A mirror may have only the writer's users.
+        let password = shell(self.end(writer), "cat /bindings/db/password")?;
+        let script = format!("export PEER_PASSWORD='{password}'; set -- /bindings/db\n{once}");
+        let write = |side| shell(self.end(side), &script);
         wait_for("a write", LIMIT, || write(writer).map(Some))?;
-        ensure!(
-            write(writer.other()).is_err(),
-            "the {:?} takes writes, too",
-            writer.other()
-        );
+        self.end(writer)
+            .expect_refusal(Refusal::ReadOnly, write(writer.other()))?;
         Ok(())
     }
 

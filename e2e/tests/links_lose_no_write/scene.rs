@@ -1,11 +1,12 @@
 //! What the steps do to the sites, and look at there.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use backlot_dev_cluster::{cut, peer};
 use backlot_e2e::cluster::xtask;
 use backlot_e2e::fleet::SYSTEM;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::link::{LIMIT, Link, Side};
+use backlot_e2e::refusal::expect_missing;
 use serde_json::Value;
 
 pub fn furnish(link: &Link<'_>) -> Result<()> {
@@ -51,10 +52,7 @@ pub fn lacks(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
     wait_for("the first record", LIMIT, || {
         link.read_mirror(mirror, 1, 1).map(Some)
     })?;
-    ensure!(
-        link.read_mirror(mirror, record, record).is_err(),
-        "the {mirror:?} has record {record}"
-    );
+    expect_missing(record, link.read_mirror(mirror, record, record))?;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use backlot_e2e::database::Database;
 use backlot_e2e::fleet::{HUB, Site};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
+pub use backlot_e2e::refusal::fails_with;
 use serde_json::Value;
 
 pub struct Fleet {
@@ -82,17 +83,6 @@ impl Fleet {
 #[track_caller]
 pub fn says(text: &str, words: &str) {
     assert!(text.contains(words), "`{words}` is not in:\n{text}");
-}
-
-pub fn fails_with<T>(outcome: Result<T>, words: &str) -> Result<()> {
-    let Err(error) = outcome else {
-        bail!("it did not fail with `{words}`")
-    };
-    ensure!(
-        format!("{error:#}").contains(words),
-        "`{words}` is not in: {error:#}"
-    );
-    Ok(())
 }
 
 pub fn comes_to_say(words: &str, look: impl Fn() -> Result<String>) -> Result<()> {

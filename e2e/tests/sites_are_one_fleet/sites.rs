@@ -73,6 +73,13 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
     ] {
         fails_with(patch(harm), "A hub sets only")?;
     }
+    let manifest = fleet.databases[1].manifest(1).to_string();
+    let create = ["create", "--dry-run=server", &account, "-f", "-"];
+    kubectl.run_with(&create, &manifest)?;
+    fails_with(
+        fleet.west.kubectl("default").run_with(&create, &manifest),
+        "hub-may-create",
+    )?;
     for [verb, what] in [["get", "secrets"], ["get", "pods"], ["delete", "db/orders"]] {
         fails_with(kubectl.run(&[verb, what, &account]), "Forbidden")?;
     }

@@ -90,6 +90,9 @@ stop: {sequence: [{signal: SIGTERM, seconds: 45}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
 backup: {methods: [{name: batches, consistency: perShard, containsSecrets: false}]}
+refusals:
+  authentication: [Authentication failed, sasl.password must be set]
+  authorization: [authorization failed]
 upgrade:
   ranges:
     - {from: "4.0", pointOfNoReturn: upgradeStep,

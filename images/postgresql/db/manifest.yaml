@@ -58,6 +58,12 @@ accounts:
   grants:
     - {kind: database, access: [Read, Write, Own], workload: app,
        description: "All its tables, also those that its owner makes later; Own makes a new one"}
+refusals:
+  authentication: [password authentication failed, no password supplied, not permitted to log in]
+  authorization: [permission denied]
+  plaintext: [no encryption]
+  certificate: [certificate verify failed]
+  readOnly: [read-only transaction, session is read-only]
 objects:
   database:
     description: One more database of the user app

@@ -39,6 +39,12 @@ accounts:
     - {kind: keys, access: [Read, Write], patterns: true, workload: "record:*",
        description: "Keys such as cart:*"}
     - {kind: channels, access: [Write], patterns: true, description: To publish and to subscribe}
+refusals:
+  authentication: [WRONGPASS, NOAUTH]
+  authorization: [NOPERM]
+  plaintext: [Connection refused] # the plaintext port is closed
+  certificate: [certificate verify failed]
+  readOnly: [READONLY]
 startup: {maxSeconds: 3600} # a minute or more for each 10 GB
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core

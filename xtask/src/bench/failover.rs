@@ -1,20 +1,22 @@
-//! `cargo xtask bench failover`: how long nobody takes writes when a leader is lost, with real engines on
-//! the local cluster. An application writes one record after the other, each over a connection of its own,
-//! with 20 ms between two tries.
+//! `cargo xtask bench failover`: how long an application cannot write when the leader changes.
+//!
+//! An engine with a `test/stress.py` is measured with a stock driver on a persistent connection through
+//! the Service, on loaded data and under its `benchmark` workload. For other engines the application
+//! opens a connection for every write.
 
-use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::application::{self, Application, wait_for_write};
+use backlot_e2e::cluster::Scene;
 use backlot_e2e::database::{Database, now_milliseconds};
-use backlot_e2e::faults;
-use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::Profile;
 use clap::Args;
 use serde_json::json;
 
 use super::witness::{self, Seen};
+use crate::disruption::{BUSY, Disruption, FAILOVERS, NODE_LOSS, Target};
 use crate::install::{self, client_image, kubectl, local_cluster};
 
 /// Arguments of `bench failover`.
@@ -26,16 +28,15 @@ pub struct Arguments {
     /// How often each fault is brought about.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Only faults whose name has this in it; may be given more than once.
+    /// Only faults whose name ends with this; may be given more than once.
     #[arg(long = "fault", default_value = "")]
     faults: Vec<String>,
+    /// Data to load first, in MiB.
+    #[arg(long, default_value_t = 1024)]
+    mebibytes: u32,
 }
 
 const NAMESPACE: &str = "failover";
-/// Time in which writes must go on.
-const LIMIT: Duration = Duration::from_mins(2);
-/// Records that are written between two faults, at least.
-const BETWEEN: usize = 20;
 
 /// What one fault cost.
 pub struct Round {
@@ -50,66 +51,6 @@ pub struct Round {
     pub last_record: u32,
 }
 
-/// What happens to the leader.
-enum Fault {
-    /// A command in its container.
-    Inside(&'static str),
-    /// Its pod is deleted.
-    Delete(&'static [&'static str]),
-    /// A command of the local cluster about its node, and the one that undoes it.
-    Node(&'static str, &'static str),
-    /// Its node is drained.
-    Drain,
-    /// Its volume is full for a while, and its engine starts on it.
-    Full,
-    /// Its node loses its power while the API server answers nobody.
-    Unwatched,
-    /// Every member's container has more to compute than the machine can, for a minute. No reason to move the leader.
-    Busy,
-    /// Somebody wants another leader.
-    Switchover,
-    /// Every member gets a new pod, one after the other.
-    RollingRestart,
-}
-
-/// The quotes within keep the script from finding itself.
-const STOP_PILOT: &str = "for of in /proc/[0-9]*; do
-    case $(tr '\\0' ' ' <$of/cmdline) in *exe' pilot '*) kill -STOP ${of#/proc/} ;; esac
-done 2>/dev/null";
-
-const COMPUTE: &str = "for one in 1 2 3 4; do
-    timeout 60 sh -c 'while :; do :; done' >/dev/null 2>&1 &
-done";
-
-const FAULTS: &[(&str, Fault)] = &[
-    ("engine killed", Fault::Inside("kill -KILL $engine")),
-    (
-        "every process but the first killed",
-        Fault::Inside("kill -9 -1"),
-    ),
-    (
-        "agent stopped, but for its keeper",
-        Fault::Inside(STOP_PILOT),
-    ),
-    ("pod deleted", Fault::Delete(&["--wait=false"])),
-    (
-        "pod deleted by force",
-        Fault::Delete(&["--grace-period=0", "--force"]),
-    ),
-    ("volume full, and engine restarted", Fault::Full),
-    ("node drained", Fault::Drain),
-    ("node killed", Fault::Node("kill-node", "restore-node")),
-    ("node cut off", Fault::Node("partition", "heal")),
-    ("node is heard by no other", Fault::Node("mute", "heal")),
-    ("node killed, and the API server away", Fault::Unwatched),
-    ("node and all others are busy for a minute", Fault::Busy),
-    ("place is given to another one", Fault::Switchover),
-    (
-        "and all other pods are replaced in turn",
-        Fault::RollingRestart,
-    ),
-];
-
 /// Runs on a local cluster, which must be up; it installs the operator first.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let cluster = local_cluster(&arguments.install.cluster)?;
@@ -119,35 +60,50 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     kubectl.remove_namespace()?;
     kubectl.make_namespace()?;
     println!(
-        "| Type | The leader's | Rounds | With another leader | Seconds without writes: least, p50, p99, most \
+        "| Type | Event | Rounds | With another leader | Seconds without writes: least, p50, p99, most \
          | Most writable at once (questions without an answer) | Seconds in which status names a wrong leader: p50, most | Until all is well: p50, most |\n\
          |---|---|---|---|---|---|---|---|"
     );
+    let scene = Scene {
+        kubectl,
+        cluster: cluster.name,
+    };
     for profile in arguments.install.types.profiles()? {
-        measure(arguments, &kubectl, &profile)?;
+        measure(arguments, &scene, &profile)?;
     }
-    kubectl.remove_namespace()
+    scene.clean_up()
 }
 
-fn measure(arguments: &Arguments, kubectl: &Kubectl, profile: &Profile) -> Result<()> {
-    let database = Database::new(kubectl, &format!("db-{}", profile.class), profile);
+fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()> {
+    let database = Database::new(&scene.kubectl, &format!("db-{}", profile.class), profile);
     let mut manifest = database.manifest(profile.members);
-    // An engine may keep a file of its log for every change of leader, until much has been written.
-    manifest["spec"]["storage"]["size"] = json!("2Gi");
-    kubectl.apply(&manifest.to_string())?;
+    let is_loaded = profile.script(application::MODULE).is_some();
+    manifest["spec"]["storage"]["size"] = json!(format!("{}Mi", 2048 + 4 * arguments.mebibytes));
+    if is_loaded {
+        // Enough for an engine that keeps all data in memory.
+        manifest["spec"]["resources"]["memory"] =
+            json!(format!("{}Mi", 512 + 3 * arguments.mebibytes));
+    }
+    scene.kubectl.apply(&manifest.to_string())?;
     database.wait_ready(profile.members)?;
     if !database.has_failover()? {
         println!("{}: has no leader, or keeps it", profile.class);
         return database.delete();
     }
-    let mut next = 1;
-    for (name, fault) in FAULTS
-        .iter()
-        .filter(|(name, _)| arguments.faults.iter().any(|part| name.contains(part)))
-    {
+    database.start_client(&client_image()?)?;
+    database.write(1, 1)?;
+    if is_loaded {
+        Application::install(&database)?.load(arguments.mebibytes)?;
+    }
+    let mut next = 2;
+    for fault in FAILOVERS.iter().chain([&BUSY]) {
+        let name = fault.name;
+        if !(fault.applies)(profile) || !arguments.faults.iter().any(|part| name.ends_with(part)) {
+            continue;
+        }
         let mut rounds = vec![];
         for _ in 0..arguments.rounds {
-            let round = bring_about(&arguments.install.cluster, &database, fault, next)
+            let round = measure_round(scene, &database, fault, next, is_loaded)
                 .with_context(|| format!("{name}\n{}", database.story()))?;
             next = round.last_record + 1;
             rounds.push(round);
@@ -192,48 +148,46 @@ fn row(rounds: &[Round]) -> String {
 pub(super) fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> String {
     times.sort();
     let at = |percent: &usize| (times.len() * percent).div_ceil(100).saturating_sub(1);
-    let seconds = |at: usize| format!("{:.1}", times[at].as_secs_f64());
+    let seconds = |at: usize| format!("{:.2}", times[at].as_secs_f64());
     let all: Vec<_> = percents.iter().map(at).map(seconds).collect();
     all.join(", ")
 }
 
 /// Cuts the power of the leader's node on this local cluster while records are written, and starts it again.
 pub fn lose_leaders_node(cluster: &str, database: &Database, first: u32) -> Result<Round> {
-    let fault = Fault::Node("kill-node", "restore-node");
-    bring_about(cluster, database, &fault, first)
+    let scene = Scene {
+        kubectl: database.kubectl.clone(),
+        cluster: cluster.to_owned(),
+    };
+    measure_round(&scene, database, &NODE_LOSS, first, false)
 }
 
-/// One fault under writes; fails when a confirmed record is lost.
-fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) -> Result<Round> {
-    let leader = database.leader()?.context("nobody leads")?;
-    let node = database.node_of(&leader)?;
-    if !database.has_client_away_from(&node) {
-        database.start_client_away_from(&client_image()?, &node)?;
+/// One fault under writes. Fails if an acknowledged record is lost.
+fn measure_round(
+    scene: &Scene,
+    database: &Database,
+    fault: &Disruption,
+    first: u32,
+    is_loaded: bool,
+) -> Result<Round> {
+    let target = Target::leader(scene, database, &client_image()?)?;
+    if is_loaded {
+        Application::install(database)?.start(first, Some("benchmark"))?;
+    } else {
+        database.start_writing(first)?;
+        wait_for_write(database)?;
     }
-    database.start_writing(first)?;
-    let written = |more: usize| {
-        wait_for("more records", LIMIT, || {
-            let written = database.written()?;
-            Ok((written.len() >= more).then_some(written))
-        })
-    };
-    written(BETWEEN)?;
+    sleep(Duration::from_secs(3));
     let start = now_milliseconds()?;
     let (until_well, seen) = witness::during(database, || {
-        cause(cluster, database, fault, &leader, &node)?;
-        // A leader that did not notice yet goes on for a moment.
+        (fault.run)(&target)?;
+        // Status may not show the fault yet.
         sleep(Duration::from_secs(5));
-        written(database.written()?.len() + 1)?;
-        match fault {
-            Fault::Node(_, undo) => of_cluster(cluster, &[undo, &node])?,
-            Fault::Unwatched => of_cluster(cluster, &["restore-node", &node])?,
-            _ => {}
-        }
         database.wait_ready(database.profile.members)?;
         Ok(Duration::from_millis(now_milliseconds()? - start))
     })?;
     // A gap that has not ended would not be counted.
-    written(database.written()?.len() + 1)?;
+    wait_for_write(database)?;
     let written = database.stop_writing()?;
     let pairs = written.windows(2).filter(|pair| pair[1].0 > start);
     let longest = pairs.map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0);
@@ -242,69 +196,8 @@ fn bring_about(cluster: &str, database: &Database, fault: &Fault, first: u32) ->
     Ok(Round {
         gap: Duration::from_millis(longest),
         until_well,
-        has_moved: database.leader()? != Some(leader),
+        has_moved: database.leader()? != Some(target.member),
         seen,
         last_record: last,
     })
-}
-
-fn of_cluster(name: &str, command: &[&str]) -> Result<()> {
-    let mut call = Command::new(std::env::current_exe()?);
-    call.args(["cluster", "--name", name]).args(command);
-    let status = call.output()?.status;
-    ensure!(status.success(), "cluster {command:?}: {status}");
-    Ok(())
-}
-
-fn cause(
-    cluster: &str,
-    database: &Database,
-    fault: &Fault,
-    leader: &str,
-    node: &str,
-) -> Result<()> {
-    match fault {
-        Fault::Inside(script) => faults::restart_by(database, leader, script)?,
-        Fault::Drain => faults::drain(&database.kubectl, node)?,
-        Fault::Full => {
-            let ballast = faults::fill(database, leader)?;
-            // Longer than a leader that cannot serve keeps its place.
-            sleep(Duration::from_secs(45));
-            faults::shell(database, leader, &format!("rm {ballast}"))?;
-        }
-        Fault::Delete(how) => {
-            let delete = [&["delete", "pod", leader], *how].concat();
-            database.kubectl.run(&delete)?;
-        }
-        Fault::Node(command, _) => of_cluster(cluster, &[command, node])?,
-        Fault::Unwatched => {
-            of_cluster(cluster, &["pause-api"])?;
-            let killed = of_cluster(cluster, &["kill-node", node]);
-            sleep(Duration::from_secs(15));
-            of_cluster(cluster, &["resume-api"])?;
-            killed?;
-        }
-        Fault::Busy => {
-            for member in database.members()? {
-                faults::shell(database, &member, COMPUTE)?;
-            }
-            sleep(Duration::from_mins(1));
-            let now = database.leader()?;
-            ensure!(
-                now.as_deref() == Some(leader),
-                "{leader} no longer leads, but {now:?}"
-            );
-        }
-        Fault::Switchover => {
-            let name = format!("move-{}", now_milliseconds()?);
-            database.order(&name, &json!({"switchover": {}}))?;
-            database.wait_complete(&name)?;
-        }
-        Fault::RollingRestart => {
-            // Little changes, and it must not become scarce: an engine and its agent that are held back take over late.
-            let cpu = format!("{}m", 1000 + now_milliseconds()? % 100);
-            database.edit(&json!({"resources": {"cpu": cpu}}))?;
-        }
-    }
-    Ok(())
 }

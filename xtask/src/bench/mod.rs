@@ -40,7 +40,9 @@ enum Suite {
 
 /// Runs a suite.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    crate::image::use_release_profile();
+    if std::env::var_os("BACKLOT_PROFILE").is_none() {
+        crate::image::use_release_profile();
+    }
     match &arguments.suite {
         Suite::Skeleton(arguments) => skeleton::run(arguments),
         Suite::Failover(arguments) => failover::run(arguments),

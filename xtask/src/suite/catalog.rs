@@ -72,6 +72,7 @@ pub fn all() -> Result<Vec<Job>> {
             }
         }
     }
+    jobs.extend(profiles.iter().flat_map(soak));
     // Scenarios that test the operator rather than an engine need only one engine.
     if let Some(profile) = profiles.iter().find(|profile| profile.is_quick()) {
         for scenario in e2e::scenarios()? {
@@ -201,6 +202,24 @@ fn conformance(engine: &str) -> Result<Vec<Job>> {
         )
     };
     Ok(levels.into_iter().map(job).collect())
+}
+
+/// One job per stress workload, so that an interrupted soak resumes.
+fn soak(profile: &Profile) -> impl Iterator<Item = Job> {
+    let engine = &profile.class;
+    profile.stress.keys().map(move |workload| {
+        Job::new(
+            format!("soak/{workload}/{engine}"),
+            format!(
+                r#""$XTASK" soak --type {engine} --workload {workload} --cluster $WORKER_CLUSTER"#
+            ),
+            &[
+                PRODUCT,
+                END_TO_END,
+                &format!("xtask/src/soak xtask/src/disruption.rs images/{engine}"),
+            ],
+        )
+    })
 }
 
 fn end_to_end(name: String, scenario: &str, profile: &Profile) -> Job {

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::Account;
 use backlot_standard::accounts::{Access, Grant, GrantKind};
+use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
 use serde_json::json;
 
@@ -98,7 +99,8 @@ impl<'a> User<'a> {
     fn is_locked_out(&self, client: &Client, what: &str) -> Result<()> {
         let hosts = self.kit.hosts(&self.kit.bound_members());
         let said = self.kit.workload_as(client, ("verify", 1), &hosts, REFUSAL);
-        ensure!(said.is_err(), "{what} still works");
+        self.kit
+            .expect_refusal(Refusal::Authentication, what, said)?;
         self.kit.verify()
     }
 
@@ -125,7 +127,7 @@ pub fn keep_to_their_grants(kit: &mut Kit) -> Result<()> {
     user.can(&reader, "verify")?;
     let (hosts, more) = (kit.hosts(&kit.bound_members()), kit.records + 1);
     let wrote = kit.workload_as(&reader, ("write", more), &hosts, REFUSAL);
-    ensure!(wrote.is_err(), "an account with Read writes");
+    kit.expect_refusal(Refusal::Authorization, "a write with a Read grant", wrote)?;
     let found = kit.workload("verify", more, &hosts, &kit.password()?, kit.patience);
     let found = found.unwrap_or_else(|error| error.to_string());
     ensure!(

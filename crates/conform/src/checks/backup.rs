@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail};
 use backlot_api::Backup;
 use backlot_mover::member::{Input, Member, NotDone};
 use backlot_standard::backup::{Method, Scope, SetOutput};
+use backlot_standard::refusal::Refusal;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -274,9 +275,8 @@ fn is_a_copy(kit: &mut Kit, members: u32, password_of_source: &str) -> Result<()
     kit.write_more().context("on the copy")?;
     let hosts = kit.hosts(&kit.bound_members());
     let gets_in = || kit.workload("verify", 1, &hosts, password_of_source, REFUSAL);
-    ensure!(
-        password_of_source.is_empty() || gets_in().is_err(),
-        "the copy takes the password of its source"
-    );
+    if !password_of_source.is_empty() {
+        kit.expect_refusal(Refusal::Authentication, "the source's password", gets_in())?;
+    }
     Ok(())
 }

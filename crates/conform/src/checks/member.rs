@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::{PortPurpose, Protocol};
+use backlot_standard::refusal::Refusal;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 use serde_json::Value;
@@ -103,7 +104,7 @@ pub fn wrong_password(kit: &mut Kit) -> Result<()> {
         ("no password", ""),
     ] {
         let said = kit.workload("verify", 1, &hosts, password, REFUSAL);
-        ensure!(said.is_err(), "the workload got in with {what}");
+        kit.expect_refusal(Refusal::Authentication, what, said)?;
     }
     kit.verify()
 }

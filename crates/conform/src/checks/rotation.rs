@@ -1,6 +1,7 @@
 //! Rotation of the type's own secrets (SPEC §5.11).
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use backlot_standard::refusal::Refusal;
 use backlot_standard::rotation::Method;
 
 use super::member::REFUSAL;
@@ -44,7 +45,7 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
     };
     let gets_in = |kit: &Kit| {
         let hosts = kit.hosts(&kit.bound_members());
-        kit.workload("verify", 1, &hosts, &old, REFUSAL).is_ok()
+        kit.workload("verify", 1, &hosts, &old, REFUSAL)
     };
     overlap(kit, if overlaps { "1h" } else { "0s" })?;
     let amid = [
@@ -60,15 +61,14 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
         says(kit, &["works until"])?;
         kit.wait_ready(members)?;
         kit.write_more()?;
-        ensure!(gets_in(kit), "the old password does not overlap");
+        gets_in(kit).map_err(|it| it.context("the old password does not overlap"))?;
         overlap(kit, "0s")?;
     }
     says(kit, &["replaced:"])?;
     kit.wait_ready(members)?;
-    ensure!(
-        method.is_none() || !gets_in(kit),
-        "the old password still works"
-    );
+    if method.is_some() {
+        kit.expect_refusal(Refusal::Authentication, "the old password", gets_in(kit))?;
+    }
     kit.write_more()?;
     let pods = kit.pods();
     kit.delete_pods(&kit.members(), None)?;

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::database::TlsMode;
+use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
 
 use super::member::REFUSAL;
@@ -26,16 +27,15 @@ pub fn none_of_three(claims: &Claims) -> Option<&'static str> {
     none(claims).or_else(|| single(claims))
 }
 
-fn gets_in(kit: &Kit, authority: Option<&str>) -> Result<bool> {
+fn connect(kit: &Kit, authority: Option<&str>) -> Result<()> {
     let client = Client {
         authority: authority.map(str::to_owned),
         user: None,
         password: kit.password()?,
     };
     let hosts = kit.hosts(&kit.bound_members());
-    Ok(kit
-        .workload_as(&client, ("verify", 1), &hosts, REFUSAL)
-        .is_ok())
+    kit.workload_as(&client, ("verify", 1), &hosts, REFUSAL)
+        .map(drop)
 }
 
 fn authority(kit: &Kit) -> Result<String> {
@@ -46,7 +46,11 @@ fn authority(kit: &Kit) -> Result<String> {
 
 /// A new Database refuses clear text.
 pub fn clear_text(kit: &mut Kit) -> Result<()> {
-    ensure!(!gets_in(kit, None)?, "the workload got in without TLS");
+    kit.expect_refusal(
+        Refusal::Plaintext,
+        "a client without TLS",
+        connect(kit, None),
+    )?;
     kit.verify()
 }
 
@@ -64,11 +68,11 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
         kit.edit(|database| database.spec.tls.mode = Some(mode))?;
         kit.wait_ready(members)?;
         kit.write_more()?;
-        let is_open = gets_in(kit, None)?;
-        ensure!(
-            is_open == (mode != TlsMode::Required),
-            "with {mode:?} clear text works: {is_open}"
-        );
+        if mode == TlsMode::Required {
+            clear_text(kit)?;
+        } else {
+            connect(kit, None).with_context(|| format!("plaintext with {mode:?}"))?;
+        }
     }
     let old = authority(kit)?;
     kit.edit(|database| {
@@ -79,10 +83,11 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
         Ok((!authority(kit)?.contains(&old)).then_some(()))
     })?;
     kit.wait_ready(members)?;
-    ensure!(
-        !gets_in(kit, Some(&old))?,
-        "the workload got in although it trusts only the old authority"
-    );
+    kit.expect_refusal(
+        Refusal::Certificate,
+        "a client with the old CA",
+        connect(kit, Some(&old)),
+    )?;
     ensure!(processes(kit)? == before, "a container was started again");
     kit.write_more()
 }

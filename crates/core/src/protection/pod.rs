@@ -29,7 +29,7 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
         Work::Task(task) => spec(&mover.store, task, job, &operator.agent_image),
         Work::Mask(mask, _) => mask_spec(mask, &job),
     };
-    let body = json!({
+    let mut body = json!({
         "metadata": {
             "name": mover.name,
             "namespace": operator.namespace,
@@ -38,6 +38,10 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
         },
         "spec": spec,
     });
+    if matches!(mover.work, Work::Mask(..)) {
+        // The chart's NetworkPolicy `backlot-mask` selects this label.
+        body["metadata"]["labels"][backlot_api::labels::COMPONENT] = json!("mask");
+    }
     complete(body, &operator.platform)
 }
 

@@ -213,8 +213,8 @@ fn images_that_cannot_be_used_say_why() {
             "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
             "ImageRefused: image acme:1 refused: it has no /db/manifest.yaml",
-            "ImageRefused: image acme:1 refused: standard `1.3` needed, this operator speaks 0.11. \
-             Upgrade the operator, or use an image for 0.11",
+            "ImageRefused: image acme:1 refused: standard `1.3` needed, this operator speaks 0.12. \
+             Upgrade the operator, or use an image for 0.12",
             "ImageRefused: image acme:1 refused: its manifest breaks the standard: ports[0].name: \
              `Client` must be 1 to 32 lower case letters, digits or dashes, starting with a \
              letter; binding.port: `client` names no port of this manifest",

@@ -1,0 +1,81 @@
+//! An application with a stock driver and persistent connections through the Service.
+//!
+//! It runs the engine's `test/stress.py` in a Database's client pod. It writes the same records and
+//! the same log as [`Database::start_writing`], so [`Database::written`], [`Database::stop_writing`]
+//! and [`Database::verify`] apply to it.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use crate::database::{Database, now_milliseconds};
+use crate::kubectl::wait_for;
+
+/// Name of the engine's module in its `test` folder.
+pub const MODULE: &str = "stress.py";
+const COMMAND: &str = "env PYTHONPATH=/opt/client python3 /tmp/application.py";
+const TIMEOUT: Duration = Duration::from_mins(3);
+
+/// The application in a running client pod.
+pub struct Application<'a>(&'a Database);
+
+impl<'a> Application<'a> {
+    /// Copies the application into the client pod. Fails if the engine has no [`MODULE`].
+    pub fn install(database: &'a Database) -> Result<Self> {
+        let engine = &database.profile.class;
+        let module = (database.profile.script(MODULE))
+            .with_context(|| format!("images/{engine}/test/{MODULE} does not exist"))?;
+        let application = Self(database);
+        application.shell(&format!("cat >/tmp/{MODULE}"), &module)?;
+        application.shell("cat >/tmp/application.py", include_str!("application.py"))?;
+        Ok(application)
+    }
+
+    fn shell(&self, script: &str, input: &str) -> Result<String> {
+        let command = ["exec", "-i", self.0.client_pod(), "--", "sh", "-c", script];
+        self.0.kubectl.run_with(&command, input)
+    }
+
+    /// Starts to write records from `first` on, and returns when the workload has work in flight.
+    pub fn start(&self, first: u32, workload: Option<&str>) -> Result<()> {
+        let name = workload.unwrap_or_default();
+        let script = format!(
+            "rm -f /tmp/stop /tmp/in-flight; : >/tmp/written
+            flock /tmp/writing setsid {COMMAND} run {first} {name} </dev/null >/tmp/log 2>&1 &"
+        );
+        self.shell(&script, "")?;
+        wait_for_write(self.0)?;
+        if workload.is_some() {
+            let in_flight = || self.shell("test -e /tmp/in-flight", "").map(Some);
+            wait_for("work in flight", TIMEOUT, in_flight)?;
+        }
+        Ok(())
+    }
+
+    /// Loads the data set of the workload `benchmark`.
+    pub fn load(&self, mebibytes: u32) -> Result<()> {
+        let script = format!("timeout 3600 {COMMAND} load {mebibytes}");
+        self.shell(&script, "").map(drop)
+    }
+
+    /// One line with a hash for each durable object. Equal data gives equal text.
+    pub fn digest(&self) -> Result<String> {
+        let script = format!("timeout 150 {COMMAND} digest");
+        wait_for("a digest", TIMEOUT, || self.shell(&script, "").map(Some))
+    }
+
+    /// The latest errors of the writer and the workload.
+    pub fn log(&self) -> String {
+        let log = self.shell("tail -n 60 /tmp/log", "");
+        log.unwrap_or_else(|error| error.to_string())
+    }
+}
+
+/// Waits until the running writer has a new acknowledgement.
+pub fn wait_for_write(database: &Database) -> Result<()> {
+    let now = now_milliseconds()?;
+    wait_for("an acknowledged write", TIMEOUT, || {
+        let last = database.written()?.pop();
+        Ok(last.filter(|(time, _)| *time > now).map(drop))
+    })
+}

@@ -1,0 +1,209 @@
+//! `cargo xtask soak`: crosses an engine's stress workloads with every operation and fault.
+//!
+//! See `docs/soak.md`.
+
+mod status;
+mod subject;
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use backlot_dev_cluster::{Options, up};
+use backlot_e2e::cluster::Scene;
+use backlot_e2e::database::now_milliseconds;
+use backlot_e2e::profile::{Profile, checkout};
+use clap::Args;
+use sha2::{Digest as _, Sha256};
+
+use crate::disruption::{self, Disruption};
+use crate::install::{self, kubectl, local_cluster};
+use subject::Subject;
+
+/// Arguments of `soak`.
+#[derive(Args, Clone, Debug)]
+#[group(id = "soak")]
+pub struct Arguments {
+    #[command(flatten)]
+    install: install::Arguments,
+    /// Determines the order and timing of the events.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Only these workloads.
+    #[arg(long = "workload", value_delimiter = ',')]
+    workloads: Vec<String>,
+    /// Only these operations and faults.
+    #[arg(long = "event", value_delimiter = ',')]
+    events: Vec<String>,
+    /// At most this many events per workload.
+    #[arg(long)]
+    limit: Option<usize>,
+    /// Print the combinations and run nothing.
+    #[arg(long)]
+    list: bool,
+    /// Test the operator that is already installed on the cluster.
+    #[arg(long)]
+    skip_install: bool,
+    /// Stop at the first failure, and keep its database.
+    #[arg(long)]
+    fail_fast: bool,
+}
+
+/// What happens to a database while a workload runs.
+#[derive(Clone, Copy)]
+enum Event {
+    /// The application keeps running, and every acknowledged write must survive.
+    Disruption(Disruption),
+    /// Every node loses power, including the application's.
+    PowerLoss,
+    /// A backup replaces the data, which discards later writes on purpose.
+    InPlaceRestore,
+}
+
+impl Event {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Disruption(disruption) => disruption.name,
+            Self::PowerLoss => "power-loss",
+            Self::InPlaceRestore => "in-place-restore",
+        }
+    }
+}
+
+/// An engine's events in seeded order, each with the delay between the workload's start and its own.
+fn schedule(profile: &Profile, workload: &str, seed: u64) -> Vec<(Event, Duration)> {
+    let disruptions = disruption::FAILOVERS.iter().chain(disruption::OTHERS);
+    let mut events: Vec<_> = disruptions
+        .filter(|it| (it.applies)(profile))
+        .map(|it| Event::Disruption(*it))
+        .chain([Event::PowerLoss, Event::InPlaceRestore])
+        .collect();
+    let hash = |event: &Event| Sha256::digest(format!("{seed} {workload} {}", event.name()));
+    events.sort_by_key(hash);
+    let delay = |event: &Event| Duration::from_millis(10 * u64::from(hash(event)[31]));
+    events.iter().map(|event| (*event, delay(event))).collect()
+}
+
+/// Runs the selected combinations. Fails if one fails, or if the filters select none.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    if !arguments.list && !arguments.skip_install {
+        let cluster = local_cluster(&arguments.install.cluster)?;
+        up(&cluster, Options::default())?;
+        install::install(&cluster, &arguments.install.types)?;
+    }
+    let selects =
+        |filter: &[String], name: &str| filter.is_empty() || filter.iter().any(|it| it == name);
+    let (mut total, mut failed) = (0, 0);
+    for profile in arguments.install.types.profiles()? {
+        for workload in profile
+            .stress
+            .keys()
+            .filter(|it| selects(&arguments.workloads, it))
+        {
+            let mut events = schedule(&profile, workload, arguments.seed);
+            events.retain(|(event, _)| selects(&arguments.events, event.name()));
+            events.truncate(arguments.limit.unwrap_or(usize::MAX));
+            total += events.len();
+            if arguments.list {
+                for (event, _) in events {
+                    println!("{} {workload} {}", profile.class, event.name());
+                }
+            } else {
+                failed += run_workload(arguments, &profile, workload, &events)?;
+            }
+        }
+    }
+    ensure!(
+        total > 0,
+        "no combination is selected; run --list without filters to see their names"
+    );
+    ensure!(
+        failed == 0,
+        "{failed} of {total} combinations failed with seed {}",
+        arguments.seed
+    );
+    println!("{total} combinations");
+    Ok(())
+}
+
+/// Applies the events to one database, which is replaced after a failure. Returns the number of failures.
+fn run_workload(
+    arguments: &Arguments,
+    profile: &Profile,
+    workload: &str,
+    events: &[(Event, Duration)],
+) -> Result<usize> {
+    let cluster = local_cluster(&arguments.install.cluster)?;
+    let is_upgraded = events.iter().any(|(event, _)| event.name() == "upgrade");
+    let create = || {
+        let kubectl = kubectl(
+            &cluster,
+            &format!("soak-{}", now_milliseconds()? % 1_000_000),
+        );
+        Subject::create(
+            Scene {
+                kubectl,
+                cluster: cluster.name.clone(),
+            },
+            profile,
+            workload,
+            is_upgraded,
+        )
+    };
+    let (mut healthy, mut failed) = (None, 0);
+    for (event, delay) in events {
+        let mut subject = healthy.take().map_or_else(create, Ok)?;
+        let name = format!("{} {workload} {}", profile.class, event.name());
+        let started = Instant::now();
+        let outcome = subject.test(*event, *delay);
+        let seconds = started.elapsed().as_secs();
+        match outcome {
+            Ok(gap) => {
+                println!(
+                    "passed {seconds:>4} s  longest write gap {:>5.1} s  {name}",
+                    gap.as_secs_f32()
+                );
+                healthy = Some(subject);
+            }
+            Err(error) => {
+                let log = format!("target/logs/soak-{}.log", name.replace(' ', "-"));
+                fs::create_dir_all(checkout().join("target/logs"))?;
+                fs::write(
+                    checkout().join(&log),
+                    format!("{error:#}\n{}", subject.diagnostics()),
+                )?;
+                println!(
+                    "FAILED {seconds:>4} s  {name}: {} ({log})",
+                    error.root_cause()
+                );
+                ensure!(!arguments.fail_fast, "{name} failed; its database was kept");
+                failed += 1;
+                subject.remove()?;
+            }
+        }
+    }
+    healthy.map_or(Ok(()), Subject::remove)?;
+    Ok(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_seed_changes_the_order_but_not_the_events() {
+        let profile = &Profile::all().unwrap()[0];
+        let names = |seed| -> Vec<_> {
+            schedule(profile, "cpu", seed)
+                .iter()
+                .map(|(event, _)| event.name())
+                .collect()
+        };
+        let (mut first, mut second) = (names(1), names(2));
+        assert_eq!(first, names(1));
+        assert_ne!(first, second);
+        first.sort_unstable();
+        second.sort_unstable();
+        assert_eq!(first, second);
+    }
+}

@@ -1,0 +1,89 @@
+//! Compares the `Available` condition with what the application observed.
+
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread::scope;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use backlot_e2e::database::{Database, now_milliseconds};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long status may lag, in milliseconds: 30 s to detect a hang, one poll, and the status update.
+const MAX_LAG: u64 = 45_000;
+/// The database counts as writable if a write was acknowledged within this many milliseconds.
+const NEARBY: u64 = 2_000;
+
+/// Unix time in milliseconds, and whether `Available` was true.
+pub type Sample = (u64, bool);
+
+/// Samples the condition while `work` runs.
+pub fn sample_during(
+    database: &Database,
+    work: impl FnOnce() -> Result<()>,
+) -> Result<Vec<Sample>> {
+    let (running, finished) = channel::<()>();
+    scope(|scope| {
+        let sampler = scope.spawn(move || {
+            let mut samples = vec![];
+            while finished.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Ok(Some((status, ..))) = database.condition("Available") {
+                    samples.push((now_milliseconds()?, status == "True"));
+                }
+            }
+            Ok(samples)
+        });
+        let outcome = work();
+        drop(running);
+        outcome.and(
+            sampler
+                .join()
+                .map_err(|_| anyhow!("the sampler panicked"))?,
+        )
+    })
+}
+
+/// Fails if the condition contradicts the times of `acknowledgements` for longer than [`MAX_LAG`].
+pub fn check(samples: &[Sample], acknowledgements: &[u64]) -> Result<()> {
+    ensure!(
+        !samples.is_empty(),
+        "the Available condition was never read"
+    );
+    let is_wrong = |(time, is_available): &Sample| {
+        *is_available
+            != acknowledgements
+                .iter()
+                .any(|it| it.abs_diff(*time) <= NEARBY)
+    };
+    for period in samples.chunk_by(|a, b| a.1 == b.1 && is_wrong(a) && is_wrong(b)) {
+        let (start, is_available) = period[0];
+        let duration = period[period.len() - 1].0 - start;
+        ensure!(
+            duration <= MAX_LAG,
+            "Available was {is_available} for {} s while the application observed the opposite",
+            duration / 1000
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks 100 seconds in which status and writes stop at the given seconds.
+    fn verdict(available_until: u64, writes_until: u64) -> String {
+        let samples: Vec<_> = (0..100)
+            .map(|it| (it * 1000, it < available_until))
+            .collect();
+        let writes: Vec<_> = (0..writes_until).map(|it| it * 1000).collect();
+        check(&samples, &writes).map_or_else(|it| it.to_string(), |()| "true".to_owned())
+    }
+
+    #[test]
+    fn status_may_lag_but_not_contradict_the_application() {
+        assert_eq!(verdict(100, 100), "true");
+        assert_eq!(verdict(50, 10), "true");
+        assert!(verdict(100, 10).starts_with("Available was true for 87 s"));
+        assert!(verdict(10, 100).starts_with("Available was false for 89 s"));
+    }
+}

@@ -1,0 +1,233 @@
+//! The database under test, and the checks that follow every event.
+
+use std::fmt::Write as _;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::application::{Application, wait_for_write};
+use backlot_e2e::cluster::Scene;
+use backlot_e2e::database::{Database, now_milliseconds};
+use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::profile::Profile;
+use backlot_e2e::{faults, store};
+use serde_json::json;
+
+use super::{Event, status};
+use crate::disruption::{RECOVERY_TIMEOUT, Target, wait_until_settled};
+
+/// The one workload that needs no code in the image: a file fills each volume to 70 %.
+const FULL_DISK: &str = "full-disk";
+
+/// A database with a namespace and a backup store of its own.
+pub struct Subject {
+    scene: Scene,
+    database: Database,
+    workload: String,
+    client_image: String,
+    /// The records from 1 to this one were acknowledged.
+    last_record: u32,
+}
+
+impl Subject {
+    /// Creates the database with the settings of the workload, and waits until it is protected.
+    pub fn create(
+        scene: Scene,
+        profile: &Profile,
+        workload: &str,
+        is_upgraded: bool,
+    ) -> Result<Self> {
+        scene.kubectl.make_namespace()?;
+        let settings = &profile.stress[workload];
+        let profile = Profile {
+            memory: settings.memory.as_ref().unwrap_or(&profile.memory).clone(),
+            storage: Some("2048Mi".to_owned()),
+            // A second build of the same version, so that the upgrade needs no approval.
+            upgrade: None,
+            ..profile.clone()
+        };
+        let database = Database::new(&scene.kubectl, "db", &profile);
+        let mut manifest = database.manifest(profile.members);
+        let spec = &mut manifest["spec"];
+        if is_upgraded {
+            spec["class"] = json!(scene.class_with_two_versions(&profile)?);
+            spec["version"] = json!("old");
+        }
+        spec["deletionPolicy"] = json!("Delete");
+        spec["resources"]["cpu"] = json!(settings.cpu);
+        spec["config"] = json!(settings.config);
+        let store = store::create_with_size(&scene.kubectl, "8Gi")?;
+        spec["backup"] = json!({"store": store, "logArchive": archives_log(&profile)});
+        scene.kubectl.apply(&manifest.to_string())?;
+        wait_until_settled(&database).with_context(|| database.story())?;
+        let client_image = scene.image("client")?;
+        database.start_client(&client_image)?;
+        database.write(1, 1)?;
+        Ok(Self {
+            scene,
+            database,
+            workload: workload.to_owned(),
+            client_image,
+            last_record: 1,
+        })
+    }
+
+    /// Runs one event under the workload and checks the result. Returns the longest write gap.
+    pub fn test(&mut self, event: Event, delay: Duration) -> Result<Duration> {
+        let database = &self.database;
+        let target = Target::leader(&self.scene, database, &self.client_image)?;
+        let application = Application::install(database)?;
+        self.start_workload(&application)?;
+        let before_backup = database.written()?;
+        let backup = self.back_up().context("backup under load")?;
+        sleep(delay);
+        let written = match event {
+            Event::Disruption(disruption) => self.observe(|| (disruption.run)(&target))?,
+            Event::PowerLoss => self.lose_power()?,
+            Event::InPlaceRestore => {
+                let from =
+                    json!({"store": self.store(), "database": database.name, "backup": backup});
+                let replaces = database.get()?["status"]["clusterUid"].take();
+                self.observe(|| {
+                    target.operate(&json!({"restore": {"from": from, "replaces": replaces}}))
+                })?;
+                before_backup
+            }
+        };
+        self.last_record = written.last().context("no write was acknowledged")?.1;
+        wait_for_condition(database, "Degraded", "False")?;
+        wait_until_settled(database)?;
+        database.refresh_binding()?;
+        database
+            .verify(1, self.last_record)
+            .context("acknowledged writes")?;
+        self.compare_with_restored_copy(&application)?;
+        let gaps = written
+            .windows(2)
+            .map(|pair| pair[1].0.saturating_sub(pair[0].0));
+        Ok(Duration::from_millis(gaps.max().unwrap_or_default()))
+    }
+
+    fn start_workload(&self, application: &Application<'_>) -> Result<()> {
+        if self.workload == FULL_DISK {
+            for member in self.database.members()? {
+                faults::fill_to(&self.database, &member, 70)?;
+            }
+        }
+        let workload = (self.workload != FULL_DISK).then_some(&*self.workload);
+        application.start(self.last_record + 1, workload)
+    }
+
+    /// Requires the database and the application to recover from `event` under load, with a true
+    /// status. Stops the application and returns its acknowledgements.
+    fn observe(&self, event: impl FnOnce() -> Result<()>) -> Result<Vec<(u64, u32)>> {
+        let samples = status::sample_during(&self.database, || {
+            event()?;
+            // Status may not show the fault yet.
+            sleep(Duration::from_secs(5));
+            wait_until_settled(&self.database)?;
+            wait_for_write(&self.database)
+        })?;
+        let written = self.database.stop_writing()?;
+        let times: Vec<_> = written.iter().map(|(time, _)| *time).collect();
+        status::check(&samples, &times)?;
+        Ok(written)
+    }
+
+    fn lose_power(&self) -> Result<Vec<(u64, u32)>> {
+        let names = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
+        let nodes = self.scene.kubectl.run(&names)?;
+        for action in [Scene::kill_node, Scene::restore_node] {
+            nodes
+                .split(' ')
+                .try_for_each(|node| action(&self.scene, node))?;
+        }
+        let read_log = || self.database.written().map(Some);
+        let written = wait_for("the client pod", RECOVERY_TIMEOUT, read_log)?;
+        let next = written.last().context("no write was acknowledged")?.1 + 1;
+        self.database.write(next, next)?;
+        Ok(written)
+    }
+
+    /// Takes a backup and returns its name.
+    fn back_up(&self) -> Result<String> {
+        let name = format!("backup-{}", now_milliseconds()?);
+        let backup = json!({
+            "apiVersion": "backlot.dev/v1alpha1", "kind": "Backup",
+            "metadata": {"name": name}, "spec": {"database": self.database.name},
+        });
+        self.scene.kubectl.apply(&backup.to_string())?;
+        self.scene
+            .kubectl
+            .wait_complete("backup", &name, RECOVERY_TIMEOUT)?;
+        Ok(name)
+    }
+
+    /// With a log archive, the copy replays the event on top of the backup that was taken under load.
+    fn compare_with_restored_copy(&self, application: &Application<'_>) -> Result<()> {
+        let expected = application.digest()?;
+        ensure!(!expected.trim().is_empty(), "the digest is empty");
+        let from = if archives_log(&self.database.profile) {
+            json!({"store": self.store(), "time": store::moment()})
+        } else {
+            self.back_up()?;
+            json!({"store": self.store()})
+        };
+        let copy = self
+            .database
+            .restore(&format!("copy-{}", self.last_record), &from)?;
+        copy.edit(&json!({"deletionPolicy": "Delete"}))?;
+        wait_for_condition(&copy, "Restored", "True").with_context(|| copy.story())?;
+        copy.start_client(&self.client_image)?;
+        let restored = Application::install(&copy)?.digest()?;
+        ensure!(
+            restored == expected,
+            "the restored data differs:\n{restored}expected:\n{expected}"
+        );
+        let (database, pod) = (
+            format!("database/{}", copy.name),
+            format!("pod/{}", copy.client_pod()),
+        );
+        self.scene
+            .kubectl
+            .run(&["delete", &database, &pod, "--wait=false"])
+            .map(drop)
+    }
+
+    fn store(&self) -> &str {
+        &self.scene.kubectl.namespace
+    }
+
+    /// Status, events, and the logs of the application and every member.
+    pub fn diagnostics(&self) -> String {
+        let mut text =
+            Application::install(&self.database).map_or_else(|it| it.to_string(), |it| it.log());
+        text += &self.database.story();
+        for member in self.database.members().unwrap_or_default() {
+            let log = self
+                .scene
+                .kubectl
+                .run(&["logs", &member, "-c", "engine", "--tail=1500"]);
+            let _ = write!(text, "\n== {member}\n{}", log.unwrap_or_default());
+        }
+        text
+    }
+
+    /// Deletes the namespace and the store.
+    pub fn remove(self) -> Result<()> {
+        self.scene.clean_up()?;
+        store::remove(&self.scene.kubectl)
+    }
+}
+
+fn archives_log(profile: &Profile) -> bool {
+    profile.backup.as_ref().is_some_and(|it| it.spool.is_some())
+}
+
+fn wait_for_condition(database: &Database, kind: &str, expected: &str) -> Result<()> {
+    wait_for(&format!("{kind}={expected}"), RECOVERY_TIMEOUT, || {
+        let (status, reason, message) = database.condition(kind)?.context("it is not reported")?;
+        ensure!(status == expected, "{reason}: {message}");
+        Ok(Some(()))
+    })
+}
