@@ -74,7 +74,9 @@ pub const FAILOVERS: &[Disruption] = &[
         it.delete_pod(&["--grace-period=0", "--force"])
     }),
     always("volume-full", fill_volume),
-    //always("volume-freeze", |it| faults::with_frozen_volume(it.database, &it.member, || it.outlast())),
+    always("volume-freeze", |it| {
+        faults::with_frozen_volume(it.database, &it.member, || it.outlast())
+    }),
     always("node-drain", |it| {
         faults::drain(&it.database.kubectl, &it.node)
     }),

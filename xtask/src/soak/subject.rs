@@ -215,6 +215,10 @@ impl Subject {
 
     /// Deletes the namespace and the store.
     pub fn remove(self) -> Result<()> {
+        // Every database already has the policy Delete, and some are being deleted.
+        self.scene
+            .kubectl
+            .run(&["delete", "databases", "--all", "--timeout=5m"])?;
         self.scene.clean_up()?;
         store::remove(&self.scene.kubectl)
     }
