@@ -11,16 +11,6 @@ export PGCONNECT_TIMEOUT=2 PGOPTIONS="-c lock_timeout=0 $USERS \
 # sql [-v NAME=VALUE…]: runs standard input. What comes from elsewhere gets into it as variables.
 sql() { psql -XAtq -v ON_ERROR_STOP=1 "$@"; }
 
-# After a mask: dead rows have the values still, and statistics quote them, also of an empty table.
-# No mask reaches other databases than `app`, so the copy does without them.
-OTHERS="from pg_database where datname not in ('app', 'postgres', 'template0', 'template1')"
-forget_values() {
-  echo "select format('alter database %I is_template false', datname),
-    format('drop database %I', datname) $OTHERS \\gexec" | sql || return
-  sql -d app -c 'set role none; set search_path = pg_catalog' -c 'vacuum full' \
-    -c 'delete from pg_statistic; delete from pg_statistic_ext_data' -c analyze
-}
-
 # A link's role, which no Account can be named like; and its slot, which no member can.
 LINK_USER=backlot-link LINK_SLOT=backlot_link
 # writes: whether the link, if any, lets clients write. serves: whether the peer may copy from here.
@@ -57,26 +47,6 @@ WAL_END="case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(),
 
 # slot: the own replication slot. Members have dashes where slots have underscores.
 slot() { echo "$DB_SELF_ID" | tr - _; }
-# Whether a slot is a member's: like the own one, but for the number.
-IS_MEMBERS="regexp_replace(slot_name, '[0-9]+$', '') = regexp_replace(:'own', '[0-9]+$', '')"
-# The leader and a member that is being cloned may make the same slot at the same moment.
-SLOTS_LOCK='select from (select pg_advisory_lock(1) offset 0) locked'
-# slots [STATEMENT]: a leader has one for each other member and its mirror, none for who has left.
-slots() {
-  sql -v own="$(slot)" \
-    -v members="$(members | cut -d ' ' -f 1 | tr - _ && if serves; then echo $LINK_SLOT; fi)" << SQL
-$SLOTS_LOCK \g /dev/null
-with others as (select slot from string_to_table(:'members', E'\n') slot where slot <> :'own')
-select (select count(pg_create_physical_replication_slot(slot, true)) from (select slot from others
-    where slot not in (select slot_name from pg_replication_slots) -- and if readers left room
-    limit (select current_setting('max_replication_slots')::int - count(*) from pg_replication_slots
-  )) missing)
-  + (select count(pg_drop_replication_slot(slot_name)) from pg_replication_slots
-    where not active and wal_status <> 'reserved' and $IS_MEMBERS
-      and slot_name not in (select slot from others));
-${1-}
-SQL
-}
 # drop_slot NAME: prints whether it was there. Who still runs takes it again at once.
 drop_slot() {
   sql << SQL
@@ -93,30 +63,11 @@ do \$\$ begin
 end \$\$;
 SQL
 }
-# permit: SQL by which a leader lets the application replicate, or no longer. Followers copy that.
-permit() {
-  echo "set synchronous_commit = local; select 'alter role app ' ||
-    case when rolreplication then 'no' else '' end || 'replication' from pg_roles where rolname =
-    'app' and rolreplication <> $(setting logical_replication) and not pg_is_in_recovery() \gexec
-  select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesysid = oid
-    where rolname = 'app' and not rolreplication \g /dev/null"
-}
 # link_password: the link's line of a passfile.
 link_password() {
   [ ! -e "$DB_SECRETS/link/password" ] ||
     awk -v user=$LINK_USER '{ print "*:*:*:" user ":" $0 }' "$DB_SECRETS/link/password"
 }
-# passfile: lets this member reach its leader; amid a rotation with the password which that takes.
-passfile() {
-  for version in "$DB_SECRETS"/replication/[np]* "$(secret replication)"; do
-    [ -e "$version" ] || continue
-    { link_password && sed 's/^/*:*:*:replication:/' "$version"; } > "$DB_SCRATCH/passfile"
-    [ "$version" != "$(secret replication)" ] || break
-    ! admits "user=replication passfile=$DB_SCRATCH/passfile" || break
-  done
-  mv "$DB_SCRATCH/passfile" /run/db
-}
-admits() { sql -d "$CONNINFO $1 dbname=postgres" -c '' 2> /dev/null; }
 # For verbs that set passwords: applications can read what statements say, and owners can set
 # defaults for their databases.
 DISCREET="-c track_activities=off -c pg_stat_statements.track=none \
@@ -129,24 +80,6 @@ case $DB_TLS in
   Preferred | Required) CHANNEL='sslmode=require channel_binding=require' ;;
   *) CHANNEL='sslmode=disable channel_binding=disable' ;;
 esac
-come_as() { # USER
-  # The death of the other node is noticed in seconds.
-  CONNINFO="host=$DB_LEADER_NAME user=$1 passfile=/run/db/passfile connect_timeout=2 \
-$CHANNEL \
-keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000"
-  # For what needs the leader's own word or data: none until it takes writes, if it is to.
-  LEADER=$CONNINFO
-  ! writes || LEADER="$CONNINFO target_session_attrs=read-write"
-}
-# The peer's data has the peer's passwords: of those only the link's is known here.
-case ${DB_LINK_ROLE-} in Seeding | Mirror) come_as $LINK_USER ;; *) come_as replication ;; esac
-# find_login: where the link's role does not tell whose data the leader has.
-find_login() {
-  case ${DB_LINK_ROLE-} in
-    Seeding) admits '' || come_as replication ;;
-    Fenced) serves || admits '' || come_as $LINK_USER ;;
-  esac
-}
 # The tunnel has its own TLS. Under a member's name, the mirror would confirm the peer's writes.
 TUNNEL="host=127.2.0.1 port=7446 user=$LINK_USER application_name=$LINK_SLOT sslmode=disable \
 gssencmode=disable connect_timeout=5"
@@ -167,37 +100,10 @@ link_sql() {
     -v uid="$DB_CLUSTER_UID" -v secrets="$DB_SECRETS" -f "/db/lib/link/$1"
 }
 # leader [-c STATEMENT…]: SQL and replication commands on the leader.
-leader() { sql -d "$LEADER dbname=postgres replication=database" "$@"; }
-# upstream: whom the engine follows. Its leader gives up on it, too, when it hangs: a checkpoint may
-# wait for the last words of a sender.
-upstream() {
-  [ "$DB_INTENT_ROLE" = follower ] || CONNINFO=
-  echo "primary_conninfo = '${CONNINFO:+$CONNINFO options=-ctcp_user_timeout=10000}'"
-}
-# confirmed: whether writes are to wait for followers; quorum.conf has the last word.
-confirmed() {
-  awk '/^synchronous_standby_names/ { rule = $0 } END { exit rule !~ /ANY/ }' /run/db/[pq]*.conf
-}
+leader() { sql -d "$(pgmember leader-conninfo) dbname=postgres replication=database" "$@"; }
+# require_sql: retries the verb later if the server is a standby that accepts no queries yet.
+accepts_sql() { grep -qs '^ready' /data/db/postmaster.pid; }
+require_sql() { accepts_sql || later "$DB_SELF_ID does not accept queries yet" 1; }
 # SQL that ends when the engine has read its files again.
 RELOAD='select pg_conf_load_time() as before, pg_reload_conf() \gset
 \i /db/lib/reloaded.sql'
-# take FILE: takes over this file of the configuration from $DB_SCRATCH, and waits until the engine
-# works by it. Prints whether it is news.
-take() {
-  cmp -s "$DB_SCRATCH/$1" "/run/db/$1" && news=false || news=true
-  confirmed || : > /run/db/unconfirmed
-  mv "$DB_SCRATCH/$1" /run/db
-  # That writes wait, where they did not, sessions learn from the checkpointer, which reads the
-  # configuration before it begins a checkpoint.
-  checkpoint=
-  ! confirmed || [ ! -e /run/db/unconfirmed ] || checkpoint='checkpoint;'
-  # Commits that wait already are looked at when a follower confirms something again.
-  sql > /dev/null << SQL
-$RELOAD
-$checkpoint
-set synchronous_commit = local;
-select pg_logical_emit_message(true, 'backlot', '') where not pg_is_in_recovery();
-SQL
-  [ -z "$checkpoint" ] || rm /run/db/unconfirmed
-  echo "$news"
-}

@@ -42,6 +42,12 @@ is_copy() {
   ! writes && ! serves && [ "$DB_VERB" != render ] && has_peers_passwords
 }
 has_peers_passwords() {
+  # A standby that accepts no queries keeps the login that it has.
+  if ! accepts_sql; then
+    grep -q "^host replication,postgres $LINK_USER " /run/db/pg_hba.conf ||
+      grep -q " user=$LINK_USER " /run/db/upstream.conf
+    return
+  fi
   marks=$(sql -c "select count(*) from pg_roles, unnest(rolconfig) it where rolname = 'replication'
     and it like 'backlot.cluster=%' and it <> 'backlot.cluster=$DB_CLUSTER_UID'") || exit 31
   [ "$marks" != 0 ]
@@ -82,7 +88,7 @@ ssl_cert_file = '$DB_SECRETS/tls/server.pem'
 ssl_key_file = '$DB_SECRETS/tls/server.pem'
 ident_file = '/dev/null'
 cluster_name = '$DB_SELF_ID'
-log_line_prefix = '%m [%p] %q%u@%d '
+log_line_prefix = '%m [%p] sqlstate=%e session=%c %q%u@%d '
 superuser_reserved_connections = 5
 tcp_keepalives_idle = 60 # sessions of a dead node would keep their locks for two hours
 tcp_keepalives_interval = 10

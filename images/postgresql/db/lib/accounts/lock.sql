@@ -8,4 +8,6 @@ select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
 select format('alter role %I nologin password null', rolname) from pg_roles
   where oid = any (:'gone') and rolcanlogin and not pg_is_in_recovery() \gexec
 select pg_terminate_backend(pid, 1000) from pg_stat_activity where client_addr is not null
-  and (usesysid = any (:'gone') or usename is null and usesysid > 0) \g /dev/null
+  and (usesysid = any (:'gone') or usename is null and usesysid > 0
+    or usesysid = any (:'logins') and not has_database_privilege(usesysid, datid, 'connect'))
+  \g /dev/null

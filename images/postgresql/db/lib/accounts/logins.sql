@@ -16,7 +16,15 @@ select format('comment on role %I is %L', it, 'backlot login'),
     format('alter role %I %s password %L', it,
       case password when '' then 'nologin' else 'login' end, nullif(password, ''))
   from (values (:'a', :'password_a'), (:'b', :'password_b')) logins (it, password) \gexec
-select format('revoke %I from %I', rolname, :'name') from pg_auth_members join pg_roles
+-- Earlier images granted through shared roles. A session keeps such a role after SET ROLE.
+select count(*) > 0 as shrinks, string_agg(quote_ident(rolname), ', ') as revoked
+  from pg_auth_members join pg_roles
   on oid = roleid where member = quote_ident(:'name')::regrole and rolname like '%:database:%'
-  and rolname <> all (string_to_array(:'grants', ' ')) \gexec
+  and rolname <> all (string_to_array(:'grants', ' ')) \gset
+\if :shrinks
+revoke :revoked from :"name";
 commit;
+\ir end-sessions.sql
+\else
+commit;
+\endif

@@ -1,0 +1,225 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+const healthSQL = `select ` + isStreamingSQL + ` as streaming,
+  case when pg_is_in_recovery() then pg_get_wal_replay_pause_state() end as replay,
+  substring(current_setting('synchronous_standby_names') from 'ANY (\d+)') as acks_needed,
+  (select count(*) from pg_stat_replication where sync_state = 'quorum') as acks_available,
+  (select string_agg(application_name, ' ') from pg_stat_replication where state = 'streaming')
+    as standbys,
+  (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2) as xid_age,
+  (select sum(pg_stat_get_db_checksum_failures(oid))
+    from (select oid from pg_database union all select 0) databases) as checksum_failures,
+  (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
+    where wal_status = 'lost' and not %s) as invalidated_slots`
+
+const (
+	// lossReportPeriod is how long health warns about state that was lost.
+	lossReportPeriod = time.Hour
+	checksumMessage  = "data pages failed checksum verification"
+)
+
+// observation is everything that the health verdict depends on.
+type observation struct {
+	peers    []member
+	server   server
+	listens  bool
+	uptime   time.Duration
+	standby  bool
+	follows  bool // a standby that does not lead for a link
+	status   row  // the result of healthSQL
+	probeErr error
+	// replayErr is why a standby that does not stream has no promotion point.
+	replayErr error
+}
+
+type healthReport struct {
+	Process string   `json:"process"`
+	Ready   bool     `json:"ready"`
+	Cluster string   `json:"cluster"`
+	Reasons []string `json:"reasons"`
+	Message string   `json:"message"`
+}
+
+func (h *healthReport) add(reason, message string) {
+	h.Reasons = append(h.Reasons, reason)
+	h.Message = strings.TrimPrefix(h.Message+"; "+message, "; ")
+	if h.Cluster == "ok" {
+		h.Cluster = "degraded"
+	}
+}
+
+func health(req request) (result, error) {
+	seen := observe(req)
+	report := seen.verdict()
+	done := result{Output: report, Warnings: seen.warnings()}
+	if !seen.standby {
+		addUnreplicatedState(&done, len(req.peers) > 0)
+	}
+	if seen.follows && seen.hasChecksumFailures() {
+		// The agent calls follow on a follower that is not ready, and follow asks for a clone.
+		return done, replaceFile(inRunDir(corruptionFile), checksumMessage)
+	}
+	if seen.status["streaming"] == "true" && exists(inRunDir(staleSlotsFile)) {
+		dropStaleSlots(req)
+	}
+	if report.Ready {
+		return done, removeAll(inRunDir(startCountFile))
+	}
+	return done, nil
+}
+
+func observe(req request) observation {
+	seen := observation{peers: req.peers, standby: liveData().isStandby()}
+	seen.follows = seen.standby && !leadsAsStandby()
+	seen.listens = exists(inRunDir(".s.PGSQL.5432"))
+	seen.uptime = time.Since(modified(inRunDir(startedConfigFile)))
+	seen.status, seen.probeErr = query(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
+	if seen.probeErr != nil {
+		seen.server, _ = liveData().server()
+	}
+	if sqlState(seen.probeErr) == cannotConnectNow && seen.server.receiver().flushed == 0 {
+		seen.replayErr = errReplaying
+		// Most standbys accept connections within this time, and need no WAL scan.
+		if seen.uptime > 2*time.Second {
+			_, seen.replayErr = livePromotionPoint()
+		}
+	}
+	return seen
+}
+
+func (o observation) hasChecksumFailures() bool {
+	return parseNumber(o.status["checksum_failures"]) > 0
+}
+
+// needsRestart is the process state that makes the agent restart the server. The agent does not
+// restart the only member for "stuck", nor a busy member for "hung".
+func (o observation) needsRestart() string {
+	if len(o.peers) == 0 {
+		return "hung"
+	}
+	return "stuck"
+}
+
+func (o observation) verdict() healthReport {
+	if o.probeErr != nil {
+		return o.verdictWithoutSQL()
+	}
+	report := healthReport{Process: "up", Ready: true, Cluster: "ok", Reasons: []string{}}
+	if o.follows {
+		report.Cluster = "unknown"
+	}
+	if o.follows && o.status["streaming"] != "true" {
+		report.Ready = false // It could serve rows that no other member has.
+		report.add("NotStreaming", "the member receives no WAL from a leader")
+	}
+	if o.follows && o.hasChecksumFailures() {
+		report.Ready = false
+		report.add("DataCorrupt", checksumMessage)
+	}
+	if o.status["replay"] == "paused" {
+		report.Process, report.Ready = o.needsRestart(), false
+		report.add("ReplayPaused", "max_connections or a similar setting is below the leader's")
+	}
+	if !o.standby && parseNumber(o.status["acks_needed"]) > parseNumber(o.status["acks_available"]) {
+		report.Cluster = "noQuorum"
+		report.add("WritesWait", "too few members confirm writes")
+	}
+	if missing := o.missingFollowers(); !o.follows && missing != "" {
+		report.add("FollowerMissing", "lagging or disconnected: "+missing)
+	}
+	if parseNumber(o.status["xid_age"]) > 1_500_000_000 {
+		report.add("TransactionIdsRunOut", "vacuum cannot keep up")
+	}
+	return report
+}
+
+func (o observation) missingFollowers() string {
+	var missing []string
+	for _, peer := range o.peers {
+		isStreaming := strings.Contains(" "+o.status["standbys"]+" ", " "+peer.id+" ")
+		if peer.state == "joined" && !isStreaming {
+			missing = append(missing, peer.id)
+		}
+	}
+	return strings.Join(missing, ", ")
+}
+
+func (o observation) verdictWithoutSQL() healthReport {
+	report := healthReport{Process: "up", Cluster: "unknown"}
+	servesClients := !o.follows || o.server.receiver().pid != 0
+	code := sqlState(o.probeErr)
+	switch {
+	case !o.listens, code == cannotConnectNow && o.server.startup().pid == 0:
+		report.Process = "starting"
+		report.add("NotAnswering", "PostgreSQL is starting or stopping")
+	case errors.Is(o.replayErr, errWALTruncated):
+		report.Process = o.needsRestart()
+		report.add("DataCorrupt", o.replayErr.Error())
+	case o.replayErr != nil:
+		// A long recovery is "up", so that startup.maxSeconds does not make it start over.
+		if o.uptime < 10*time.Minute || !errors.Is(o.replayErr, errReplaying) {
+			report.Process = "starting"
+		}
+		report.add("Recovering", o.replayErr.Error())
+	case code == cannotConnectNow:
+		// The agent sends follow and promote only to a server that is "up".
+		report.add("WaitingForSnapshot", "the standby accepts no queries until the leader's "+
+			"transactions with more than 64 subtransactions have ended; it can be promoted")
+	case code == tooManyConnections:
+		report.Ready, report.Cluster = servesClients, "degraded"
+		report.add("ConnectionLimit", "all connections are in use; raise max_connections")
+	case code != "":
+		report.add("NotAnswering", "the health query failed: "+o.probeErr.Error())
+	case o.server.isOverloaded():
+		report.Ready = servesClients
+		report.add("Overloaded", "sessions are waiting for CPU time; raise spec.resources.cpu")
+	default:
+		report.Process = "hung"
+		report.add("NotAnswering", "PostgreSQL does not respond to queries")
+	}
+	return report
+}
+
+func (o observation) warnings() []string {
+	var warnings []string
+	if slots := o.status["invalidated_slots"]; slots != "" {
+		warnings = append(warnings, "Replication slots were invalidated because they retained "+
+			"too much WAL: "+slots+". Drop them and resynchronize their consumers.")
+	}
+	if path := inRunDir(lostSlotsFile); time.Since(modified(path)) < lossReportPeriod {
+		warnings = append(warnings, "Logical replication slots were lost in a leader change: "+
+			readOptional(path)+". Create them again and resynchronize their consumers.")
+	}
+	if !o.follows && o.hasChecksumFailures() {
+		warnings = append(warnings, "On the leader, "+checksumMessage+
+			". Switch over to another member, or restore a backup.")
+	}
+	return warnings
+}
+
+// addUnreplicatedState reports what a primary would lose in a leader change, or lost in the last.
+func addUnreplicatedState(done *result, hasPeers bool) {
+	if slots := liveData().logicalSlots(); hasPeers && len(slots) > 0 {
+		done.Risks = append(done.Risks, risk{"leaderChange", "Logical replication slots are " +
+			"lost, and their consumers must resynchronize: " + strings.Join(slots, ", ")})
+	}
+	initForks := liveData().initForks()
+	if hasPeers && len(initForks) > 0 {
+		done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied"})
+	}
+	reset := modified(inRunDir(unloggedResetFile))
+	for _, fork := range initForks {
+		if time.Since(reset) < lossReportPeriod && modified(fork).Before(reset) {
+			done.Warnings = append(done.Warnings,
+				"Unlogged tables were emptied by a crash or a leader change. Reload their data.")
+			break
+		}
+	}
+}

@@ -1,0 +1,157 @@
+// Replication slots, and other state that only a leader has.
+
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/lib/pq"
+)
+
+const (
+	linkSlot = "backlot_link"
+	// lostSlotsFile names the logical slots that this member had when it stopped being the leader.
+	lostSlotsFile = "lost-slots"
+	// staleSlotsFile exists while a follower has not been able to drop its old slots.
+	staleSlotsFile = "stale-slots"
+)
+
+func slotName(m member) string { return strings.ReplaceAll(m.id, "-", "_") }
+
+// isMemberSlotSQL matches slots that differ from this member's only in the ordinal.
+func (r request) isMemberSlotSQL() string {
+	prefix := strings.TrimRight(slotName(r.self), "0123456789")
+	return "slot_name ~ " + pq.QuoteLiteral("^"+prefix+"[0-9]+$")
+}
+
+// syncSlotsSQL creates a slot for each peer and for the mirror, as far as there is room, and drops
+// those of former members once they retain too much WAL.
+func (r request) syncSlotsSQL() string {
+	var wanted []string
+	for _, peer := range r.peers {
+		wanted = append(wanted, slotName(peer))
+	}
+	if r.link.servesPeer() {
+		wanted = append(wanted, linkSlot)
+	}
+	return fmt.Sprintf(`with wanted as (select string_to_table(%s, ' ') as slot),
+  missing as (select slot from wanted where slot not in (select slot_name from pg_replication_slots)
+    limit (select current_setting('max_replication_slots')::int - count(*)
+      from pg_replication_slots))
+select (select count(pg_create_physical_replication_slot(slot, true)) from missing)
+  + (select count(pg_drop_replication_slot(slot_name)) from pg_replication_slots
+    where not active and wal_status <> 'reserved' and %s
+      and slot_name not in (select slot from wanted)) as changes;`,
+		pq.QuoteLiteral(strings.Join(wanted, " ")), r.isMemberSlotSQL())
+}
+
+// syncPrivilegesSQL applies the setting logical_replication, and lets members run pg_rewind.
+// The file functions reach only the data directory, which members can already copy.
+const syncPrivilegesSQL = `do $$ declare wanted boolean := %t; begin
+  if pg_is_in_recovery() then return; end if;
+  if (select rolreplication <> wanted from pg_roles where rolname = 'app') then
+    if wanted then alter role app replication; else alter role app noreplication; end if;
+  end if;
+  if not has_function_privilege('replication', 'pg_read_binary_file(text)', 'execute') then
+    grant pg_checkpoint to replication;
+    grant execute on function pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
+      pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) to replication;
+  end if;
+end $$;
+commit;
+select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesysid = oid
+  where rolname = 'app' and not rolreplication;`
+
+// syncLeader updates a leader's slots and privileges, and returns the number of changed slots.
+func syncLeader(req request, timeout time.Duration) (uint64, error) {
+	const duplicateObject = "42710"
+	privileges := fmt.Sprintf(syncPrivilegesSQL, setting("logical_replication") == "true")
+	for {
+		slots, err := query(timeout, "begin;"+req.syncSlotsSQL()+privileges)
+		// A follower can create its own slot at the same moment.
+		if sqlState(err) != duplicateObject {
+			return parseNumber(slots["changes"]), err
+		}
+	}
+}
+
+func printSyncLeader(req request) error {
+	changes, err := syncLeader(req, 25*time.Second)
+	fmt.Println(changes)
+	return err
+}
+
+// reserveSlot makes sure that a valid slot on the leader retains WAL for this member.
+func reserveSlot(leader conninfo, slot string, state leaderState) (err error) {
+	if state.slotStart != 0 {
+		return nil
+	}
+	if state.hasSlot {
+		_, err = leader.replicationCommand(fmt.Sprintf("DROP_REPLICATION_SLOT %q", slot))
+	}
+	if err == nil {
+		_, err = leader.replicationCommand(
+			fmt.Sprintf("CREATE_REPLICATION_SLOT %q PHYSICAL RESERVE_WAL", slot))
+	}
+	return err
+}
+
+// logicalSlots lists the slots whose state file names a database. The server may be stopped.
+func (d dataDir) logicalSlots() []string {
+	const databaseOID = 16 + 64 // after the file header and the slot name
+	var names []string
+	for _, path := range glob(d.path("pg_replslot", "*", "state")) {
+		state := readOptional(path)
+		if len(state) >= databaseOID+4 && state[databaseOID:databaseOID+4] != "\x00\x00\x00\x00" {
+			names = append(names, filepath.Base(filepath.Dir(path)))
+		}
+	}
+	return names
+}
+
+func recordLostSlots() error {
+	names := liveData().logicalSlots()
+	if len(names) == 0 {
+		return nil
+	}
+	return replaceFile(inRunDir(lostSlotsFile), strings.Join(names, ", "))
+}
+
+// discardLeaderState frees the disk space that a former leader holds, once it has an upstream.
+func discardLeaderState(req request) error {
+	if err := discardSavedUnlogged(); err != nil {
+		return err
+	}
+	if len(glob(liveData().path("pg_replslot", "*"))) == 0 {
+		return nil
+	}
+	if err := recordLostSlots(); err != nil {
+		return err
+	}
+	if err := touch(inRunDir(staleSlotsFile)); err != nil {
+		return err
+	}
+	dropStaleSlots(req)
+	return nil
+}
+
+// dropStaleSlots needs SQL, so health repeats it until it has succeeded.
+func dropStaleSlots(req request) {
+	stale := "slot_type = 'logical'"
+	if !leadsAsStandby() {
+		stale += fmt.Sprintf(" or %s or slot_name = '%s'", req.isMemberSlotSQL(), linkSlot)
+	}
+	_, err := query(time.Second, `select
+  case when active then pg_terminate_backend(active_pid, 500) end,
+  pg_drop_replication_slot(slot_name)
+from pg_replication_slots where pg_is_in_recovery() and (`+stale+")")
+	if err == nil {
+		err = removeAll(inRunDir(staleSlotsFile))
+	}
+	if err != nil {
+		logf("the replication slots of this former leader will be dropped later: %v", err)
+	}
+}

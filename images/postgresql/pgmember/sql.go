@@ -1,0 +1,105 @@
+// Connections to the local server.
+
+package main
+
+import (
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/lib/pq"
+)
+
+// sessionOptions override the settings that users chose for their own sessions.
+const sessionOptions = "-c statement_timeout=0 -c lock_timeout=0 -c idle_session_timeout=0 " +
+	"-c local_preload_libraries= -c search_path=pg_catalog -c synchronous_commit=local"
+
+// SQLSTATE codes.
+const (
+	cannotConnectNow   = "57P03"
+	tooManyConnections = "53300"
+)
+
+// row maps column names to values. NULL is the empty string.
+type row map[string]string
+
+// deadlineDialer limits a whole session, because a server that hangs ignores cancel requests.
+type deadlineDialer struct{ deadline time.Time }
+
+func (d deadlineDialer) Dial(network, address string) (net.Conn, error) {
+	conn, err := net.DialTimeout(network, address, time.Until(d.deadline))
+	if err != nil {
+		return nil, err
+	}
+	return conn, conn.SetDeadline(d.deadline)
+}
+
+func (d deadlineDialer) DialTimeout(network, address string, _ time.Duration) (net.Conn, error) {
+	return d.Dial(network, address)
+}
+
+// connect opens a superuser session. It tries the next target if the server rejects one.
+func connect(timeout time.Duration, targets ...string) (conn driver.Conn, err error) {
+	dialer := deadlineDialer{time.Now().Add(timeout)}
+	for _, target := range targets {
+		conn, err = pq.DialOpen(dialer, fmt.Sprintf(
+			"host=%s user=postgres options='%s' %s", runDir, sessionOptions, target))
+		if code := sqlState(err); code == "" || code == cannotConnectNow {
+			break
+		}
+	}
+	return conn, err
+}
+
+func sqlState(err error) string {
+	var serverError *pq.Error
+	if errors.As(err, &serverError) {
+		return string(serverError.Code)
+	}
+	return ""
+}
+
+// query runs statements in one transaction and returns the first row. It also works without the
+// database postgres, and at max_connections, which does not count replication connections.
+func query(timeout time.Duration, statements string) (row, error) {
+	return queryOn(timeout, statements,
+		"dbname=postgres", "dbname=template1", "dbname=postgres replication=database")
+}
+
+func queryOn(timeout time.Duration, statements string, targets ...string) (row, error) {
+	conn, err := connect(timeout, targets...)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	rows, err := conn.(driver.Queryer).Query(statements, nil)
+	if err != nil {
+		return nil, err
+	}
+	columns := rows.Columns()
+	values := make([]driver.Value, len(columns))
+	if err := rows.Next(values); err != nil && err != io.EOF {
+		return nil, err
+	}
+	first := row{}
+	for i, value := range values {
+		if bytes, isBytes := value.([]byte); isBytes {
+			first[columns[i]] = string(bytes)
+		} else if value != nil {
+			first[columns[i]] = fmt.Sprint(value)
+		}
+	}
+	return first, rows.Close()
+}
+
+// isStreamingSQL is true once the WAL receiver has received a message. A receiver that is about to
+// be rejected also has the status "streaming", but its two timestamps are still equal.
+const isStreamingSQL = `exists (select from pg_stat_wal_receiver join pg_stat_activity using (pid)
+  where status = 'streaming' and (last_msg_send_time <> last_msg_receipt_time
+    or wait_event = 'WalReceiverMain' and backend_start < clock_timestamp() - interval '0.3 s'))`
+
+// emitWALSQL writes and flushes a WAL record that changes no data.
+const emitWALSQL = `select pg_logical_emit_message(true, 'backlot', '')`
