@@ -170,7 +170,7 @@ pub fn backlot_with(arguments: &[&str], input: &str) -> Result<String> {
 }
 
 /// A program of this checkout, for a test or for `xtask` itself: it lies beside that.
-pub(crate) fn program(name: &str) -> Result<std::path::PathBuf> {
+pub fn program(name: &str) -> Result<std::path::PathBuf> {
     let xtask = std::env::var_os(XTASK).map_or_else(std::env::current_exe, |it| Ok(it.into()))?;
     Ok(xtask.with_file_name(name))
 }

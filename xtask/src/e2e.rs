@@ -50,15 +50,18 @@ pub fn scope(scenario: &str) -> Scope {
         | "some_namespaces"
         | "tutorial" => Once,
         "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
-        "backups_are_restored" => PerEngine(|it| it.backup.is_some()),
+        "backups_are_restored" | "restores_switch_last" => PerEngine(|it| it.backup.is_some()),
         "certificates_come_from_cert_manager" => PerEngine(|it| it.offers.takes_issuers),
         "clients_come_from_outside" => PerEngine(Profile::can_be_exposed),
+        "clients_resume" => PerEngine(|it| it.script("clients.js").is_some()),
         "connections_are_encrypted" | "credentials_are_rotated" => {
             PerEngine(|it| it.script("once").is_some())
         }
+        "cpu_saturation" => PerEngine(|it| it.script("saturate").is_some()),
         "leader_dies" => PerEngine(|it| it.offers.has_leader),
         "leader_is_cut_off" => PerEngine(|it| it.script("session").is_some()),
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
+        "log_archive" => PerEngine(|it| it.script("archive").is_some()),
         "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
         "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
         _ => PerEngine(|_| true),

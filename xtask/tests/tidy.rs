@@ -39,7 +39,7 @@ operator: api core kubeio standard
 conform: api core mover operator standard testkit
 plan: api core standard
 hub: api core kubeio plan standard
-cli: api conform core kubeio plan standard
+cli: api conform core kubeio mover plan standard
 testkit: member standard
 fleet: api standard testkit
 e2e: dev-cluster standard

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube::{CustomResource, KubeSchema};
 use ring::hmac;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::protection::Policy;
+use crate::scalar::Scalar;
 
 /// Entry of a store's Secret from which the key of each Database's backups is derived.
 pub const PASSWORD: &str = "password";
@@ -80,7 +81,8 @@ pub struct BackupStoreSpec {
     /// How Databases of these namespaces are backed up that have no `spec.backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Policy>,
-    /// Namespaces that may restore backups of others. Each may restore its own.
+    /// Namespaces that may restore backups of others. A namespace that was re-created, or is in another
+    /// Kubernetes cluster, needs an entry from its name to its name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Copying>,
     /// VolumeSnapshotClasses with which these namespaces may make volume snapshots.
@@ -89,10 +91,39 @@ pub struct BackupStoreSpec {
     /// Images that remove personal data from a copy, by the name that `restoreFrom.maskImage` gives.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub masks: BTreeMap<String, Mask>,
-    /// How many backups are written at the same time, of one namespace one fewer; others wait.
+    /// Limits the size of each namespace's backups and logs. Unlimited when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<StoreQuota>,
+    /// Number of days that remain restorable, regardless of a Database's `keep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 3660))]
+    pub minimum_retention_days: Option<u32>,
+    /// Number of concurrent backups. Half of the slots are reserved for namespaces with no running backup.
     #[serde(default = "four")]
     #[schemars(range(min = 1, max = 100))]
     pub at_once: u32,
+}
+
+/// How much each namespace may store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreQuota {
+    /// The limit for namespaces without an override, e.g. "100Gi".
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub per_namespace: Scalar,
+    /// Limits for individual namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<NamespaceQuota>,
+}
+
+/// The limit for one namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceQuota {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Its limit, e.g. "2Ti".
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub size: Scalar,
 }
 
 /// Whether a store works.
@@ -102,7 +133,10 @@ pub struct BackupStoreStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Ready: it was written to and read from after its last edit.
+    /// When the last successful probe ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_probe_time: Option<Time>,
+    /// Ready: the latest probe could write, read and list an object.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
@@ -301,4 +335,7 @@ pub struct Copying {
     pub from: String,
     /// Namespace in which they may be restored.
     pub to: String,
+    /// UID of that namespace. When absent, any later namespace with the same name has the permission too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_uid: Option<String>,
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::DurabilityLevel;
+pub use backlot_standard::result::Disruption;
+pub use backlot_standard::status::Warning;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -12,6 +14,7 @@ use crate::Scalar;
 pub use crate::changes::{Approval, ChangePolicy, HeldPlan, Window};
 use crate::database_quota::Footprint;
 pub use crate::exposure::{Exposure, ExposureType};
+pub use crate::failover::Failover;
 pub use crate::group::{
     Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
@@ -91,6 +94,9 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::durability")]
     pub durability: Option<DurabilityLevel>,
+    /// Timeouts of failure detection.
+    #[serde(default, skip_serializing_if = "Failover::is_absent")]
+    pub failover: Failover,
     /// TLS of clients and members.
     #[serde(default, skip_serializing_if = "Tls::is_absent")]
     pub tls: Tls,
@@ -129,7 +135,7 @@ pub struct DatabaseSpec {
     pub backup: Option<BackupSettings>,
     /// A backup that it begins with, instead of nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = Rule::new("!has(self.backup) || !(has(self.time) || has(self.volumeSnapshot))").message("spec.restoreFrom: name a backup or a time, not both; and no backup beside a volumeSnapshot"))]
+    #[x_kube(validation = Rule::new("!has(self.backup) || !has(self.volumeSnapshot)").message("spec.restoreFrom: set backup or volumeSnapshot, not both"))]
     pub restore_from: Option<RestoreFrom>,
     /// Deviations of single components.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -239,6 +245,9 @@ pub struct DatabaseStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// Progress of the stop, while `spec.stopped` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop: Option<crate::protection::StopStatus>,
     /// Identity of the cluster: the Database's UID, or that of the earlier Database whose volumes
     /// it took back.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -297,6 +306,9 @@ pub struct DatabaseStatus {
     /// How far members are with TLS, where the type has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
+    /// Highest serial number seen in the cluster's Secret. A Secret with a lower one is an outdated copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_serial: Option<u64>,
     /// How far `spec.rotation` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationStatus>,
@@ -309,6 +321,9 @@ pub struct DatabaseStatus {
     /// What can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<ProtectionStatus>,
+    /// Warnings from the database image. They do not affect the conditions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::backup::Method;
+use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -33,6 +34,9 @@ pub struct Job {
     pub place: Place,
     /// What is to be done.
     pub task: Task,
+    /// Maximum size of all objects of the namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
 }
 
 /// Kinds of work.
@@ -43,8 +47,6 @@ pub enum Task {
     Backup(Cluster, Box<Order>),
     /// Give a backup to the members: the founder alone, or all of a cluster that runs.
     Restore(Cluster, Choice),
-    /// Find out whether the store has all that this restore needs; no member is asked.
-    Find(Cluster, Choice),
     /// Have a member check its data; and whether an image has masked it.
     Verify(Cluster, bool),
     /// Store the logs of these clusters, until that fails for long.
@@ -60,10 +62,9 @@ impl Task {
     /// Whose members it talks to.
     pub fn clusters(&self) -> &[Cluster] {
         match self {
-            Self::Backup(cluster, _)
-            | Self::Restore(cluster, _)
-            | Self::Find(cluster, _)
-            | Self::Verify(cluster, _) => std::slice::from_ref(cluster),
+            Self::Backup(cluster, _) | Self::Restore(cluster, _) | Self::Verify(cluster, _) => {
+                std::slice::from_ref(cluster)
+            }
             Self::Archive(clusters) => clusters,
             Self::List(_) | Self::Probe => &[],
         }
@@ -78,10 +79,23 @@ pub struct Cluster {
     pub uid: String,
     /// Name of its Database.
     pub name: String,
+    /// Namespace of its Database.
+    #[serde(default)]
+    pub namespace: String,
     /// Where in the store the backups lie that it writes or begins with: `namespace/name`.
     pub repository: String,
     /// Members, the best for the work first.
     pub members: Vec<Member>,
+    /// Whether its Database is being stopped or deleted.
+    #[serde(default)]
+    pub is_stopping: bool,
+}
+
+impl Cluster {
+    /// The top-level directory of its repository, which is named after a namespace.
+    pub fn directory(&self) -> &str {
+        self.repository.split('/').next().unwrap_or_default()
+    }
 }
 
 /// A member.
@@ -114,6 +128,16 @@ pub struct Order {
     pub about: Value,
     /// What stays afterwards; absent: all.
     pub keep: Option<Keep>,
+    /// Days that remain restorable regardless of `keep`.
+    #[serde(default)]
+    pub minimum_retention_days: u32,
+    /// UID of the namespace that will own the backup.
+    pub namespace_uid: Option<String>,
+    /// Whether the cluster was created by a restore.
+    #[serde(default)]
+    pub is_restored: bool,
+    /// How the engine numbers its log segments.
+    pub segment_names: Option<SegmentNames>,
 }
 
 /// Which backup is restored.
@@ -126,11 +150,20 @@ pub struct Choice {
     pub backup: Option<String>,
     /// The moment wanted.
     pub time: Option<Timestamp>,
+    /// The log position wanted, after the named backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// Size of the largest backup that the target can hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<u64>,
     /// What is applied to the data before anybody sees it.
     pub mask: Option<String>,
     /// What the founder's volume is made from, in the place of a backup of the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
+    /// Only backups of the namespace with this UID may be read. Absent if `spec.copies` allows the restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace_uid: Option<String>,
 }
 
 /// Keys by UID of the cluster.
@@ -180,10 +213,10 @@ pub enum Outcome {
         taken: Box<Taken>,
         /// Snapshots of the cluster that are left; absent when they are not known, or too many to name.
         kept: Option<Vec<String>>,
-        /// Why old ones could not be removed.
+        /// Damage to earlier backups, or why expired ones were not deleted.
         warning: Option<String>,
     },
-    /// The founder has the data or, for [`Task::Find`], can have it.
+    /// The founder has the data.
     Restored(Restored),
     /// All backups were printed, or the store works.
     Done,
@@ -191,6 +224,8 @@ pub enum Outcome {
     Verified,
     /// The engine says that it is not.
     Damaged(String),
+    /// Why the work cannot be done, however often it is retried.
+    Refused(String),
     /// Why the work was not done.
     Failed(String),
 }

@@ -73,7 +73,7 @@ pub struct OperationSpec {
     /// Members that are left go on after a majority is lost for good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover_quorum: Option<RecoverQuorum>,
-    /// All members stop, and new ones begin with a backup. Names and passwords stay; the old volumes are set aside.
+    /// Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// The Database remembers its last 64: an Operation that is made again with the same one does nothing.
@@ -114,7 +114,7 @@ pub struct Restart {}
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
     /// Which backup.
-    #[x_kube(validation = Rule::new("!has(self.backup) || !(has(self.time) || has(self.volumeSnapshot))").message("spec.restore.from: name a backup or a time, not both; and no backup beside a volumeSnapshot"))]
+    #[x_kube(validation = Rule::new("!has(self.backup) || !has(self.volumeSnapshot)").message("spec.restore.from: set backup or volumeSnapshot, not both"))]
     pub from: RestoreFrom,
     /// Consent: the Database's `status.clusterUid`. It changes by the restore, so this Operation does no harm when
     /// it is applied once more.
@@ -140,6 +140,11 @@ pub struct RecoverQuorum {
     /// member that is merely cut off may still take writes.
     #[x_kube(validation = Rule::new("self").message("spec.recoverQuorum.acceptDataLoss must be true: writes that only the lost members had are gone"))]
     pub accept_data_loss: bool,
+    /// Last resort: this member becomes the leader without an election. All other members discard their data and copy
+    /// this member's, even if they have more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub member: Option<String>,
 }
 
 /// How far an act is.

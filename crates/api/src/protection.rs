@@ -117,7 +117,7 @@ pub struct RestoreFrom {
         regex(pattern = r"^([a-z0-9][-a-z0-9]*/)?[a-z][-a-z0-9]*$")
     )]
     pub database: String,
-    /// Name of a Backup, or the id of its snapshot: its data, and nothing later.
+    /// Name of a Backup, or the id of its snapshot: its data, and with `time` the log after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub backup: Option<String>,
@@ -129,6 +129,10 @@ pub struct RestoreFrom {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::moment")]
     pub time: Option<Timestamp>,
+    /// A position in the engine's log, such as an LSN. The log after `backup` is replayed up to it, exclusively.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64), regex(pattern = r"^[-0-9A-Za-z./:_]+$"))]
+    pub position: Option<String>,
     /// Statements that remove personal data, e.g. in SQL; they run before anybody can connect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16384))]
@@ -156,7 +160,7 @@ pub struct ProtectionStatus {
     /// When a backup was last restored and found sound.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_verified_restore: Option<Time>,
-    /// When the oldest backup that is kept ended.
+    /// The earliest time from which every moment can be restored. Without a log: the end of the oldest backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recoverable_from: Option<Time>,
     /// The latest moment that can be restored. Absent while the log is stored as it comes: then that is a
@@ -172,21 +176,41 @@ pub struct ProtectionStatus {
     /// Name of the mask image that has done its work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub masked_by: Option<String>,
-    /// The last restore in place, from when it has begun.
+    /// Failed attempts of the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_failures: Option<RestoreFailures>,
+    /// Name of the Database in which an in-place restore is being prepared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub staging_database: Option<String>,
+    /// The last in-place restore, from the start of its switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_place: Option<InPlace>,
 }
 
-/// A restore in place.
+/// Failed attempts of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+pub struct RestoreFailures {
+    /// Number of failed attempts.
+    pub count: u32,
+    /// When the last one failed.
+    pub last: Time,
+}
+
+/// An in-place restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
 pub struct InPlace {
-    /// Identity of the new cluster: the UID of the Operation.
+    /// UID of the Operation.
+    pub operation: String,
+    /// Identity of the new cluster.
     pub cluster_uid: String,
-    /// Identity of the one that is set aside.
+    /// Identity of the cluster that is set aside.
     pub replaces: String,
-    /// What the new one begins with.
-    pub from: RestoreFrom,
+    /// Description of the restored data.
+    pub summary: String,
+    /// When the switch was ordered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
 }
 
 /// What was restored.
@@ -212,4 +236,15 @@ pub struct Volume {
     /// The moment that it is of.
     #[schemars(schema_with = "crate::schema::moment")]
     pub time: Timestamp,
+}
+
+/// Progress of a stop.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StopStatus {
+    /// When the operator observed `spec.stopped`.
+    pub requested_at: Time,
+    /// Whether every write before that time is in the log archive.
+    #[serde(default)]
+    pub log_archived: bool,
 }

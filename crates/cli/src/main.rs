@@ -1,6 +1,7 @@
 //! `backlot`: the command line. It parses what was typed, resolves what is meant, and runs it.
 
 mod acts;
+mod adopt;
 mod agent;
 mod backups;
 mod cluster;
@@ -17,6 +18,7 @@ mod new_type;
 mod plan;
 mod platform;
 mod report;
+mod restore_log;
 mod status;
 mod table;
 
@@ -163,11 +165,16 @@ enum Command {
     /// Exit code 0: every claim that was tested holds. 1: a check failed. 2: the kit could not
     /// work.
     Conform(conform::Arguments),
+    /// Recreate the claims and the Secret of a Database from its retained volumes, for example after its namespace
+    /// was deleted. For administrators: it patches the volumes.
+    Adopt(On<adopt::Arguments>),
     /// Back up a Database now, and wait until that is complete.
     Backup(On<backups::Order>),
     /// List what a BackupStore has, also of Databases and namespaces that are gone. For administrators: it runs a
     /// pod in the operator's namespace.
     Backups(On<backups::Question>),
+    /// Download one archived log segment without Kubernetes, for use as an engine's restore command.
+    RestoreLog(restore_log::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -196,6 +203,8 @@ fn main() -> ExitCode {
             }
         },
         Command::Conform(arguments) => conform::run(&arguments),
+        Command::Adopt(on) => on.run_with(adopt::adopt),
+        Command::RestoreLog(arguments) => restore_log::run(&arguments),
         Command::Backup(on) => on.run(backups::order),
         Command::Backups(on) => on.run(backups::list),
         Command::Completion { shell } => {

@@ -1,7 +1,8 @@
 //! Deletion of a Database with `deletionPolicy: Delete`: pods, then volumes, then the Secret, then
 //! the finalizer.
 //!
-//! A Database with `Retain` has no finalizer: garbage collection removes what it owns, and volumes
+//! A Database with `Retain` has a finalizer only to archive its last log segments.
+//! Garbage collection removes what it owns, and volumes
 //! and Secret have no owner.
 
 use backlot_api::database::DeletionPolicy;
@@ -13,7 +14,7 @@ use crate::build::Kind;
 use crate::plan::{Plan, Target, Write};
 use crate::reason::{counted, working};
 use crate::snapshot::{Snapshot, belongs_to};
-use crate::{pods, volumes};
+use crate::{final_archive, pods, validate, volumes};
 
 /// Plans one reconcile for a Database that is being deleted.
 pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
@@ -41,6 +42,10 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
         plan.activities.push(working("Deleting", message));
         return plan;
     }
+    if let Some(left) = archive_log(snapshot, &cluster_uid, &mut plan) {
+        plan.activities.push(working("Deleting", left));
+        return plan;
+    }
     if database.spec.deletion_policy == DeletionPolicy::Delete
         && let Some(left) = delete_everything(snapshot, &cluster_uid, &mut plan)
     {
@@ -57,6 +62,30 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
         patch: json!({"metadata": {"finalizers": rest}}),
     });
     plan
+}
+
+/// Stops the pods while the Database, and therefore its archiver, still exists. Returns what it is waiting for.
+fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Option<String> {
+    let database = &snapshot.database;
+    let requested_at = database.metadata.deletion_timestamp.as_ref()?.0;
+    // `kubectl delete --cascade=orphan` leaves the pods running.
+    let is_orphaning = database.finalizers().iter().any(|it| it == "orphan")
+        || snapshot
+            .objects
+            .pods
+            .iter()
+            .all(|pod| pod.owner_references().is_empty());
+    if is_orphaning || !final_archive::applies(database, &validate::routed(snapshot)?.manifest) {
+        return None;
+    }
+    if final_archive::is_pending(snapshot, requested_at, plan) {
+        return Some(final_archive::WAITING.to_owned());
+    }
+    // A pod on a dead node must not block the deletion.
+    if snapshot.now.duration_since(requested_at) > final_archive::TIMEOUT * 2 {
+        return None;
+    }
+    stop_pods(snapshot, cluster_uid, "the Database is deleted", plan)
 }
 
 /// Deletes pods, then claims, then the Secret; answers what must go before the next is touched.

@@ -13,16 +13,21 @@ use crate::snapshot::Snapshot;
 use crate::validate::{self, Validation};
 use crate::wanted::Wanted;
 use crate::{
-    adoption, aside, build, change, credentials, deletion, exposure, inheritance, objects,
-    stopping, tls, view, volumes,
+    adoption, aside, build, change, credentials, deletion, exposure, inheritance, objects, origin,
+    ownership, stopping, tls, view, volumes,
 };
 
 /// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
 pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
+    if aside::is_being_taken_over(snapshot)
+        && snapshot.database.metadata.deletion_timestamp.is_some()
+    {
+        return Plan::untouched(snapshot);
+    }
     if snapshot.database.metadata.deletion_timestamp.is_some() {
         return deletion::plan(snapshot);
     }
-    if let Some(restore) = aside::due(&snapshot.database) {
+    if let Some(restore) = origin::pending_switch(&snapshot.database) {
         return aside::plan(snapshot, restore);
     }
     let mut plan = match &validation.followed {
@@ -35,6 +40,7 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
     if let Some(wanted) = validation.followed.as_ref().filter(|it| !it.paused) {
         plan.writes
             .extend(inheritance::patches(snapshot, wanted, &plan.groups));
+        plan.writes.extend(ownership::patches(snapshot, wanted));
     }
     if let Some(held) = &validation.held {
         // Also in the place of an upgrade's last step: one plan is shown at a time.
@@ -168,7 +174,8 @@ fn changed_durability(snapshot: &Snapshot, wanted: &Wanted) -> Option<Event> {
 /// Before anything else, so that a deletion that comes next leaves nothing behind.
 fn keep_finalizer(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
-    let is_due = wanted.deletion_policy == DeletionPolicy::Delete;
+    let is_due = wanted.deletion_policy == DeletionPolicy::Delete
+        || crate::final_archive::applies(&snapshot.database, &wanted.manifest);
     if is_due && !finalizers.iter().any(|known| known == labels::FINALIZER) {
         let own = finalizers.iter().map(String::as_str);
         let all: Vec<_> = own.chain([labels::FINALIZER]).collect();

@@ -1,12 +1,12 @@
 //! `spec.stopped`: pods go, everything else stays. Members that count on others go first; those of one component
-//! together, as leaders would only hand over to who goes next.
+//! together, except for a leader that replicates asynchronously.
 //!
 //! Invariants: no record and no volume changes; a change that had begun goes on after the start, as after a power cut.
 
 use backlot_api::Database;
 use backlot_api::database::GroupStatus;
 use backlot_api::labels::COMPONENT;
-use backlot_standard::manifest::Manifest;
+use backlot_standard::manifest::{DurabilityLevel, Manifest};
 use backlot_standard::request::MemberState;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -14,10 +14,10 @@ use kube::ResourceExt as _;
 use crate::build::Kind;
 use crate::cluster::comes_up;
 use crate::plan::{Plan, Target, Write};
-use crate::pods;
 use crate::reason::{Activity, counted, paused, stuck, working};
 use crate::snapshot::{Snapshot, belongs_to, label};
 use crate::wanted::Wanted;
+use crate::{final_archive, pods, routes};
 
 pub(crate) const STOPPING: &str = "Stopping";
 pub(crate) const STOPPED: &str = "Stopped";
@@ -58,9 +58,23 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
             ),
         );
     }
-    for pod in own
+    let requested_at = final_archive::status(snapshot).requested_at.0;
+    if final_archive::applies(&snapshot.database, &wanted.manifest)
+        && final_archive::is_pending(snapshot, requested_at, plan)
+    {
+        return working(STOPPING, final_archive::WAITING.to_owned());
+    }
+    let mut due: Vec<&Pod> = own
         .clone()
-        .filter(|pod| rank(pod) == next && pod.metadata.deletion_timestamp.is_none())
+        .map(|pod| &**pod)
+        .filter(|pod| rank(pod) == next)
+        .collect();
+    if wanted.durability == Some(DurabilityLevel::Async) {
+        stop_leader_first(snapshot, wanted, &mut due);
+    }
+    for pod in due
+        .into_iter()
+        .filter(|pod| pod.metadata.deletion_timestamp.is_none())
     {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
@@ -74,6 +88,24 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
             counted(own.count(), "member is left", "members are left"),
         )
     })
+}
+
+/// Keeps the followers running until the leader has shut down and sent them its last writes. Otherwise they could
+/// win the election after the next start without those writes.
+fn stop_leader_first(snapshot: &Snapshot, wanted: &Wanted, due: &mut Vec<&Pod>) {
+    let is_shutting_down = |pod: &&Pod| {
+        pod.metadata.deletion_timestamp.is_some() && pods::overdue(pod, snapshot.now).is_none()
+    };
+    let leader = routes::leader(snapshot, wanted).filter(|_| crate::build::has_leader(wanted));
+    let is_leader = |pod: &&Pod| {
+        pod.metadata.deletion_timestamp.is_none()
+            && leader.is_some_and(|it| it.member == pod.name_any())
+    };
+    if due.iter().any(is_shutting_down) {
+        due.clear();
+    } else if due.iter().any(is_leader) {
+        due.retain(is_leader);
+    }
 }
 
 /// How many components lie under this one, which it joins or depends on.

@@ -8,22 +8,26 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::job::Cluster;
-use backlot_standard::backup::{RotateLogOutput, is_segment_name};
+use backlot_standard::backup::{ArchiveReport, RotateLogOutput, is_segment_name};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::Semaphore;
 
+use crate::audit::Audit;
 use crate::log::{Log, Mark};
 use crate::member::Member;
-use crate::repository::Repository;
 use crate::{Site, Surroundings, sentence};
 
 /// How much of the newest writes is in no store, at most.
 const PAUSE: Duration = Duration::from_mins(1);
+/// Time between rounds while the members shut down.
+const SHUTDOWN: Duration = Duration::from_mins(3);
 /// Pause after the first failures, which are mostly of a cluster that starts or elects.
 const AGAIN: Duration = Duration::from_secs(5);
 const QUICK_TRIES: u32 = 6;
+/// Spooled segments at which a round starts early, so that a burst of writes does not fill the volume.
+const BACKLOG: usize = 4;
 /// Failures in a row after which the archiver ends: the next one has the keys as they are then.
 const MOST_FAILURES: u32 = 20;
 
@@ -48,19 +52,32 @@ pub fn run(clusters: &[Cluster], around: &'static impl Surroundings) -> anyhow::
 
 /// Archives the log of one cluster until that has failed for long.
 pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
-    let (mut last, mut is_proven, mut failures) = (None, false, 0);
+    let (mut state, mut failures) = (None, 0);
     loop {
         let done = around.site(cluster).and_then(|site| {
-            if !is_proven {
-                // With a wrong password all would be stored and read back, and be of use to nobody.
-                with_room(|| Repository::open(&site))?.context("the first backup has not begun")?;
-                last = Log::of(&site, &site.uid)?.marks(0)?.pop();
-                is_proven = true;
+            let (audit, last) = if let Some(state) = &mut state {
+                state
+            } else {
+                // Opening the repository prevents archiving with a wrong password.
+                let audit = with_room(|| Audit::new(&site))?;
+                state.insert((audit, Log::of(&site, &site.uid)?.marks(0)?.pop()))
+            };
+            let mark = round(&site, last.as_ref(), || around.now())?;
+            *last = Some(mark.clone());
+            let report = with_room(|| audit.check(&site, around.now()))?;
+            if cluster.is_stopping {
+                follow_shutdown(&site, &mark, report, around);
+            } else {
+                // An unreachable member receives the next report.
+                site.members
+                    .iter()
+                    .for_each(|member| drop(member.report(&report)));
+                wait_for_segments(&site, around);
             }
-            round(&site, last.as_ref(), || around.now())
+            Ok(())
         });
         match done {
-            Ok(mark) => (last, failures) = (Some(mark), 0),
+            Ok(()) => failures = 0,
             Err(error) if failures == MOST_FAILURES => {
                 return error.context(cluster.repository.clone());
             }
@@ -72,13 +89,78 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                     error,
                     "the log is not stored"
                 );
+                let is_urgent = failures <= QUICK_TRIES || cluster.is_stopping;
+                around.pause(if is_urgent { AGAIN } else { PAUSE });
             }
         }
-        around.pause(if (1..=QUICK_TRIES).contains(&failures) {
-            AGAIN
-        } else {
-            PAUSE
-        });
+    }
+}
+
+/// Waits until the next round is due, or a spool has a backlog.
+fn wait_for_segments(site: &Site, around: &impl Surroundings) {
+    let due = around.now() + PAUSE;
+    while around.now() < due {
+        around.pause(AGAIN);
+        let spool = site
+            .members
+            .iter()
+            .find_map(|member| member.segments().ok());
+        if spool.is_some_and(|names| names.len() >= BACKLOG) {
+            return;
+        }
+    }
+}
+
+/// Empties each spool every second while the members shut down. A terminating agent exits when it receives a
+/// report while its spool is empty. Each member has a thread, because calls to deleted pods time out slowly.
+fn follow_shutdown(
+    site: &Site,
+    last: &Mark,
+    mut report: ArchiveReport,
+    around: &impl Surroundings,
+) {
+    report.draining = true;
+    let until = around.now() + SHUTDOWN;
+    let follow = |member: &dyn Member| {
+        while around.now() < until {
+            let stored = store_tail(site, member, last, || around.now());
+            if let Err(error) = stored.and_then(|()| member.report(&report)) {
+                tracing::info!(
+                    member = member.name(),
+                    error = sentence(&error),
+                    "spool not drained"
+                );
+            }
+            around.pause(Duration::from_secs(1));
+        }
+    };
+    std::thread::scope(|scope| {
+        for member in &site.members {
+            scope.spawn(|| follow(&**member));
+        }
+    });
+}
+
+/// Stores the spool of a member whose engine may have stopped, and marks the new end of the log.
+///
+/// The mark repeats the time of `last`, because only a running leader can vouch for a later one.
+pub fn store_tail(
+    site: &Site,
+    member: &dyn Member,
+    last: &Mark,
+    now: impl Fn() -> Timestamp,
+) -> Result<()> {
+    let log = Log::of(site, &site.uid)?;
+    drain(&log, member, false, now)?;
+    // Names of another length are not segments, but files such as a timeline's history.
+    let mut names = log.segments(&last.segment)?.into_keys();
+    let newest = names.rfind(|name| name.len() == last.segment.len());
+    match newest.map(|segment| Mark {
+        time: last.time,
+        segment,
+    }) {
+        Some(mark) if !log.marks(last.time)?.contains(&mark) => log.mark(&mark),
+        _ => Ok(()),
     }
 }
 

@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::backup::Taken;
 use backlot_api::job::{Order, Outcome};
-use backlot_api::protection::Keep;
 use backlot_standard::backup::{BackupOutput, is_segment_name};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::log::Log;
 use crate::member::Member;
-use crate::repository::{Draft, Record, Repository, Snapshot};
+use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
+use crate::store::WriteFailed;
 use crate::{Site, retention, sentence};
 
 /// As many ids as fit into an outcome.
@@ -56,7 +56,14 @@ pub(crate) fn take(
     let is_ordered = |snapshot: &&Snapshot| snapshot.record.id == order.id;
     let mut all = repository.snapshots()?;
     if !all.iter().any(|snapshot| is_ordered(&snapshot)) {
-        write(site, &repository, order, draft, now)?;
+        if let Err(error) = write(site, &repository, order, draft, &now) {
+            if error.is::<WriteFailed>()
+                && let Err(error) = free_space(site, order, now())
+            {
+                tracing::warn!(error = sentence(&error), "cannot free space in the store");
+            }
+            return Err(error);
+        }
         all = repository.snapshots()?;
     }
     all.retain(|snapshot| snapshot.record.cluster_uid == site.uid);
@@ -65,10 +72,15 @@ pub(crate) fn take(
         .find(is_ordered)
         .context("the store has lost the backup")?;
     // The backup is good also where nothing can be removed, as in a store that locks its objects.
-    let warning = order
-        .keep
-        .and_then(|keep| thin(site, &repository, &all, keep).err());
-    let warning = warning.as_ref().map(sentence);
+    let maintained =
+        maintain(site, &repository, order, now()).context("old backups were not deleted");
+    let warnings = [report_damage(&repository), maintained];
+    let warnings: Vec<_> = warnings
+        .into_iter()
+        .filter_map(Result::err)
+        .map(|it| sentence(&it))
+        .collect();
+    let warning = (!warnings.is_empty()).then(|| sentence(&anyhow!(warnings.join("; "))));
     // As the store has them now: a failure may have come half-way.
     let left = repository.snapshots().ok().map(|left| {
         let own = left
@@ -115,6 +127,9 @@ fn write(
             .iter()
             .map(|it| it.sha256.clone())
             .collect(),
+        namespace_uid: order.namespace_uid.clone(),
+        is_restored: order.is_restored,
+        segment_names: order.segment_names.clone(),
         taken: Taken {
             snapshot: String::new(),
             member: name,
@@ -135,15 +150,76 @@ fn write(
     repository.commit(draft, &record)
 }
 
-/// Removes what is not kept of a cluster's backups and log.
-fn thin(site: &Site, repository: &Repository, all: &[Snapshot], keep: Keep) -> Result<()> {
-    // Before anything is forgotten: the log of a backup goes one backup after it, when no restore needs it.
-    let starts = all
-        .iter()
-        .filter_map(|it| it.record.taken.log_from.as_ref());
-    if let Some(first) = starts.min() {
-        Log::of(site, &site.uid)?.cut(first)?;
+/// Fails with a description of the damage that earlier backups have.
+fn report_damage(repository: &Repository) -> Result<()> {
+    let reader = repository.reader()?;
+    let mut problems = vec![];
+    for snapshot in repository.snapshots()?.iter().rev() {
+        problems.extend(reader.damage(snapshot, Depth::Presence)?);
     }
+    let damaged = repository.damaged_objects().into_iter();
+    problems.extend(damaged.map(|path| format!("skipped the damaged object {path}")));
+    problems.truncate(3);
+    ensure!(problems.is_empty(), problems.join("; "));
+    Ok(())
+}
+
+/// Repairs the repository and applies retention after a successful backup.
+fn maintain(site: &Site, repository: &Repository, order: &Order, now: Timestamp) -> Result<()> {
+    repository.repair()?;
+    if order.keep.is_none() {
+        return Ok(());
+    }
+    // The log is cut first, so that it outlives its backup by one cycle and a running restore can finish.
+    cut_log(site, repository)?;
+    repository.forget(&expired(&own_backups(site, repository, order)?, order, now))?;
+    repository.prune()
+}
+
+/// Applies retention without a grace period, and deletes what failed backups have uploaded.
+fn free_space(site: &Site, order: &Order, now: Timestamp) -> Result<()> {
+    // A new handle, because threads of the failed upload may still report errors to the old one.
+    let repository = Repository::open(site)?.context("the repository is missing")?;
+    let own = own_backups(site, &repository, order)?;
+    if let Some(newest) = own.last().filter(|_| order.keep.is_some()) {
+        let expired = expired(&own, order, now);
+        if !expired.is_empty()
+            && repository
+                .reader()?
+                .damage(newest, Depth::Content)?
+                .is_none()
+        {
+            repository.forget(&expired)?;
+        }
+        cut_log(site, &repository)?;
+    }
+    repository.prune_now()
+}
+
+fn own_backups(site: &Site, repository: &Repository, order: &Order) -> Result<Vec<Snapshot>> {
+    let mut own = repository.snapshots()?;
+    own.retain(|it| {
+        it.record.cluster_uid == site.uid && it.record.belongs_to(order.namespace_uid.as_deref())
+    });
+    Ok(own)
+}
+
+/// Deletes the log that precedes the cluster's oldest backup.
+fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
+    let records = repository.snapshots()?.into_iter().map(|it| it.record);
+    let starts = records
+        .filter(|it| it.cluster_uid == site.uid)
+        .filter_map(|it| it.taken.log_from);
+    starts
+        .min()
+        .map_or(Ok(()), |first| Log::of(site, &site.uid)?.cut(&first))
+}
+
+/// Returns the backups that neither `keep` nor the store's minimum retention covers.
+fn expired<'a>(all: &'a [Snapshot], order: &Order, now: Timestamp) -> Vec<&'a Snapshot> {
+    let Some(keep) = order.keep else {
+        return vec![];
+    };
     // Every moment before the next one hangs on the first backup with a log: it stays as if a person had asked for it.
     let first = all.iter().find(|it| it.record.taken.log_from.is_some());
     let is_first = |it: &Snapshot| first.is_some_and(|first| first.record.id == it.record.id);
@@ -154,6 +230,18 @@ fn thin(site: &Site, repository: &Repository, all: &[Snapshot], keep: Keep) -> R
         )
     };
     let stays = retention::kept(&all.iter().map(age).collect::<Vec<_>>(), keep);
-    let old = all.iter().zip(stays).filter(|(_, stays)| !stays);
-    repository.forget(&old.map(|(it, _)| it).collect::<Vec<_>>())
+    // Recovery to the start of the period needs the last backup before it.
+    let period_start = now.as_second() - i64::from(order.minimum_retention_days) * 86_400;
+    let deletable = match order.minimum_retention_days {
+        0 => all.len(),
+        _ => all
+            .iter()
+            .rposition(|it| it.record.taken.finished.0.as_second() <= period_start)
+            .unwrap_or(0),
+    };
+    let old = all[..deletable]
+        .iter()
+        .zip(stays)
+        .filter(|(_, stays)| !stays);
+    old.map(|(it, _)| it).collect()
 }

@@ -6,6 +6,7 @@
 //! stored, and nothing is removed from a member, before it was read back from the store.
 
 pub mod archive;
+pub mod audit;
 pub mod backup;
 pub mod list;
 pub mod log;
@@ -13,11 +14,14 @@ pub mod member;
 pub mod repository;
 pub mod restore;
 pub mod retention;
+pub mod search;
 pub mod store;
 
+mod continuity;
 mod drafting;
 mod set;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,11 +34,14 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use crate::member::{Member, NotDone};
-use crate::repository::Repository;
+use crate::repository::{Depth, Repository};
+use crate::search::{NotArchivedYet, Refused};
 use crate::store::Store;
 
 /// How often work is begun. An election ends every verb that moves data, and so does a restart.
 const TRIES: usize = 3;
+/// Seconds after a write within which a working archiver has stored it.
+const ARCHIVE_DELAY: i64 = 180;
 
 /// All that work on one cluster needs.
 pub struct Site {
@@ -72,9 +79,43 @@ pub fn back_up(cluster: &Cluster, order: &Order, around: &impl Surroundings) -> 
 
 /// Gives a backup to a new cluster.
 pub fn restore(cluster: &Cluster, choice: &Choice, around: &impl Surroundings) -> Outcome {
+    // Damage is rare, so only a retry downloads the data an extra time to locate it.
+    let depth = Cell::new(Depth::Presence);
     repeat(cluster, around, |site, member| {
-        restore::give(site, &**member, choice).map(Outcome::Restored)
+        let depth = depth.replace(Depth::Content);
+        let found = find_when_archived(site, choice, depth, around);
+        let is_final = |error: &anyhow::Error| {
+            let exit = error.downcast_ref().map(|it: &NotDone| it.0.exit);
+            matches!(
+                exit,
+                Some(Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict)
+            ) || depth == Depth::Content && error.is::<Refused>()
+        };
+        match found.and_then(|found| restore::give(site, &**member, choice, found)) {
+            Err(error) if is_final(&error) => Ok(Outcome::Refused(sentence(&error))),
+            restored => restored.map(Outcome::Restored),
+        }
     })
+}
+
+/// Waits for the archiver if the requested time is very recent.
+fn find_when_archived(
+    site: &Site,
+    choice: &Choice,
+    depth: Depth,
+    around: &impl Surroundings,
+) -> Result<restore::Found> {
+    let is_recent = |it: &NotArchivedYet| {
+        (around.now().as_second() - it.time.as_second()).abs() < ARCHIVE_DELAY
+    };
+    loop {
+        match restore::find(site, choice, depth) {
+            Err(error) if error.downcast_ref().is_some_and(is_recent) => {
+                around.pause(Duration::from_secs(15))
+            }
+            found => return found,
+        }
+    }
 }
 
 /// Has a member check its data.

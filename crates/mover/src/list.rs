@@ -5,7 +5,8 @@ use backlot_api::backup_store::password_of;
 use backlot_api::job::Listed;
 use jiff::Timestamp;
 
-use crate::log::Log;
+use crate::continuity::{first_gap, list_after};
+use crate::log::{Log, Mark};
 use crate::repository::{Record, Repository};
 use crate::store::Store;
 use crate::{Site, sentence};
@@ -53,11 +54,7 @@ pub fn each(
 }
 
 fn log_until(site: &Site, record: &Record) -> Result<Option<Timestamp>> {
-    if record.taken.log_from.is_none() {
-        return Ok(None);
-    }
-    let marks = Log::of(site, &record.cluster_uid)?.marks(record.taken.finished.0.as_second())?;
-    Ok(marks
-        .last()
-        .and_then(|mark| Timestamp::from_second(mark.time).ok()))
+    let (marks, segments) = list_after(&Log::of(site, &record.cluster_uid)?, record)?;
+    let gap = first_gap(record, &marks, &segments);
+    Ok(gap.map_or(marks.last().map(Mark::timestamp), |gap| gap.reachable))
 }

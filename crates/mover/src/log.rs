@@ -25,7 +25,7 @@ pub struct Log {
 }
 
 /// How far the log went at a moment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// Unix seconds.
     pub time: i64,
@@ -34,6 +34,10 @@ pub struct Mark {
 }
 
 impl Mark {
+    pub(crate) fn timestamp(&self) -> Timestamp {
+        Timestamp::from_second(self.time).unwrap_or_default()
+    }
+
     fn object(&self) -> String {
         format!("marks/{:012}={}", self.time, self.segment)
     }
@@ -101,9 +105,14 @@ impl Log {
         self.write(&mark.object(), &[])
     }
 
-    /// Fails unless a mover has written this mark.
-    pub fn prove(&self, mark: &Mark) -> Result<()> {
-        self.read(&mark.object()).map(drop)
+    /// Whether a mover wrote this mark, and it is undamaged.
+    pub fn is_authentic(&self, mark: &Mark) -> Result<bool> {
+        self.is_intact(&mark.object())
+    }
+
+    /// Whether an object can be decrypted. A second read rules out an error in one transfer.
+    pub fn is_intact(&self, object: &str) -> Result<bool> {
+        Ok(self.try_read(object)?.is_some() || self.try_read(object)?.is_some())
     }
 
     /// Removes a mark.
@@ -160,7 +169,7 @@ impl Log {
             })
             .map_err(|_| anyhow!("{object} cannot be encrypted"))?;
         self.store
-            .write(object, vec![nonce.to_vec().into(), sealed.into()])?;
+            .write_within_quota(object, vec![nonce.to_vec().into(), sealed.into()])?;
         let read = self.read(object).and_then(|read| {
             ensure!(read == content, "the store has changed {object}");
             Ok(())

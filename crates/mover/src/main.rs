@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use backlot_api::backup_store::{PASSWORD, Place};
 use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_mover::member::Agent;
-use backlot_mover::store::{Store, credential};
+use backlot_mover::store::{Quota, Store, credential};
 use backlot_mover::{Site, Surroundings, archive, back_up, list, restore, sentence, verify};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
@@ -18,6 +19,7 @@ use tokio::runtime::Runtime;
 struct Pod {
     runtime: Runtime,
     place: Place,
+    quota: Option<Arc<Quota>>,
 }
 
 impl Pod {
@@ -30,10 +32,13 @@ impl Surroundings for Pod {
     fn site(&self, cluster: &Cluster) -> Result<Site> {
         let keyring: Keyring = read(job::KEYS)?;
         let keys = keyring.get(&cluster.uid).context("the job has no keys")?;
+        let store = self
+            .store()?
+            .with_quota(cluster.directory(), self.quota.clone());
         Ok(Site {
             uid: cluster.uid.clone(),
             members: Agent::all(self.runtime.handle(), cluster, keys)?,
-            store: self.store()?.below(&cluster.repository),
+            store: store.below(&cluster.repository),
             password: keys.password.clone(),
         })
     }
@@ -54,18 +59,31 @@ fn read<T: DeserializeOwned>(name: &str) -> Result<T> {
 
 /// Does the task. That of an archiver ends only when it fails.
 fn work() -> Result<Outcome> {
-    let Job { place, task } = read(job::JOB)?;
+    let Job {
+        place,
+        task,
+        quota_bytes,
+    } = read(job::JOB)?;
+    let quota = quota_bytes.map(Quota::new).map(Arc::new);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).enable_all().build()?;
-    let pod = &*Box::leak(Box::new(Pod { runtime, place }));
+    let pod = &*Box::leak(Box::new(Pod {
+        runtime,
+        place,
+        quota,
+    }));
     match &task {
         Task::Backup(cluster, order) => Ok(back_up(cluster, order, pod)),
         Task::Restore(cluster, choice) => Ok(restore(cluster, choice, pod)),
-        Task::Find(cluster, choice) => {
-            let found = restore::find(&pod.site(cluster)?, choice)?;
-            Ok(Outcome::Restored(found.restored))
+        Task::Probe => {
+            // A volume that is too full for a pack still accepts a small file.
+            let bytes = if pod.place == Place::Claim {
+                32 << 20
+            } else {
+                8
+            };
+            pod.store()?.probe(bytes).map(|()| Outcome::Done)
         }
-        Task::Probe => pod.store()?.probe().map(|()| Outcome::Done),
         Task::Verify(cluster, is_masked) => Ok(verify(cluster, *is_masked, pod)),
         Task::Archive(clusters) => Err(archive::run(clusters, pod)),
         Task::List(namespace) => {
@@ -86,7 +104,7 @@ fn main() -> ExitCode {
     let told = serde_json::to_string(&outcome).unwrap_or_default();
     tracing::info!(outcome = told, "ends");
     match (fs::write(job::OUTCOME, told), outcome) {
-        (Err(_), _) | (_, Outcome::Failed(_)) => ExitCode::FAILURE,
+        (Err(_), _) | (_, Outcome::Failed(_) | Outcome::Refused(_)) => ExitCode::FAILURE,
         (Ok(()), _) => ExitCode::SUCCESS,
     }
 }

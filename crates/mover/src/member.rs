@@ -9,7 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backlot_api::job::{self, Cluster, Keys};
 use backlot_standard::backup::{
-    DATA_PATH, LOG_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, SEGMENT_BYTES, is_segment_name,
+    ArchiveReport, DATA_PATH, LOG_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, SEGMENT_BYTES,
+    is_segment_name,
 };
 use backlot_standard::layout::names;
 use backlot_standard::result::Exit;
@@ -71,6 +72,8 @@ pub trait Member: Send + Sync {
     fn release(&self, name: &str) -> Result<()>;
     /// Tells it that the store has every write until these Unix seconds.
     fn confirm(&self, until: i64) -> Result<()>;
+    /// Sends the state of the archive, which the member passes on to the operator.
+    fn report(&self, report: &ArchiveReport) -> Result<()>;
 }
 
 /// A verb's own word that it is not done.
@@ -96,13 +99,14 @@ impl Agent {
             roots.add(authority?)?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = rustls::ClientConfig::builder_with_provider(provider)
+        let mut config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
             .with_client_auth_cert(
                 vec![CertificateDer::from_pem_slice(keys.certificate.as_bytes())?],
                 PrivateKeyDer::from_pem_slice(keys.key.as_bytes())?,
             )?;
+        config.alpn_protocols = vec![backlot_standard::layout::agent_protocol(&cluster.namespace)];
         let tls = TlsConnector::from(Arc::new(config));
         let agent = |member: &job::Member| {
             Ok(Arc::new(Self {
@@ -247,6 +251,16 @@ impl Member for Agent {
     fn release(&self, name: &str) -> Result<()> {
         self.of_log(Method::DELETE, Some(name), String::new(), ANSWER_BYTES)
             .map(drop)
+    }
+
+    fn report(&self, report: &ArchiveReport) -> Result<()> {
+        self.of_log(
+            Method::POST,
+            None,
+            serde_json::to_string(report)?,
+            ANSWER_BYTES,
+        )
+        .map(drop)
     }
 
     fn confirm(&self, until: i64) -> Result<()> {

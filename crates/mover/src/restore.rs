@@ -9,13 +9,12 @@ use backlot_api::job::Choice;
 use backlot_api::protection::{Restored, Volume};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
 use backlot_standard::verb::Verb;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::Site;
 use crate::log::{Log, Mark};
 use crate::member::{Input, Member};
-use crate::repository::{Reader, Record, Repository, Snapshot};
+use crate::repository::{Depth, Reader, Repository, Snapshot};
+use crate::{Site, search};
 
 /// Shares that are given at the same time.
 const AT_ONCE: usize = 4;
@@ -33,31 +32,29 @@ pub struct Found {
 }
 
 /// Finds what is chosen, or says why the store does not have it.
-pub fn find(site: &Site, choice: &Choice) -> Result<Found> {
+pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     if let Some(volume) = &choice.volume {
-        return after_volume(site, volume, choice.time);
+        return after_volume(site, volume, choice);
     }
-    let none = || {
-        format!(
-            "the store has no backup of {}; check spec.restoreFrom.database",
-            site.store
-        )
-    };
-    let repository = Repository::open(site)?.with_context(none)?;
-    let all = repository.snapshots()?;
-    ensure!(!all.is_empty(), none());
-    let snapshot = with_log(site, &all, choose(&all, choice)?, choice)?;
+    let (repository, all) = search::permitted(site, choice)?;
+    let (snapshot, end) = search::select(site, (&repository, &all), choice, depth)?;
     let (record, taken) = (&snapshot.record, &snapshot.record.taken);
+    if let Some(capacity) = choice.max_bytes.filter(|capacity| taken.bytes > *capacity) {
+        bail!(search::Refused(format!(
+            "backup {} has {} MiB, but the volume holds only {} MiB; raise spec.storage.size",
+            record.name,
+            taken.bytes.div_ceil(1 << 20),
+            capacity >> 20
+        )));
+    }
     let log = Log::of(site, &record.cluster_uid)?;
-    let goes_on = taken.log_from.is_some() && choice.backup.is_none();
-    let end = goes_on.then(|| end_of_log(&log, &record.name, taken.finished.0, choice.time));
-    let end = end.transpose()?.flatten();
-    segments(&log, taken.log_from.as_ref(), end.as_ref())?;
     let time = match &end {
-        Some(end) => choice.time.unwrap_or(Timestamp::from_second(end.time)?),
+        Some(end) => choice.time.unwrap_or(end.timestamp()),
         // What was written while a backup was made need not be in it.
         None => taken.started.0,
     };
+    // The backup already contains an idle log's last segment, which may since have been lost.
+    let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));
     Ok(Found {
         restored: Restored {
             backup: record.name.clone(),
@@ -70,44 +67,22 @@ pub fn find(site: &Site, choice: &Choice) -> Result<Found> {
     })
 }
 
-fn after_volume(site: &Site, volume: &Volume, time: Option<Timestamp>) -> Result<Found> {
+fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> {
     let log = Log::of(site, &volume.cluster_uid)?;
-    let end = time.map(|_| -> Result<_> {
-        // The log is kept from the oldest backup on. The engine would tell only after it has used the volume up.
-        let all = Repository::open(site)?
-            .map(|it| it.snapshots())
-            .transpose()?;
-        let records = all.iter().flatten().map(|it| &it.record);
-        let is_before = |it: &&Record| {
-            it.cluster_uid == volume.cluster_uid && it.taken.started.0 <= volume.time
-        };
-        let first = records
-            .filter(is_before)
-            .filter_map(|it| it.taken.log_from.as_ref())
-            .max();
-        let name = &volume.name;
-        ensure!(
-            first.is_some(),
-            "spec.restoreFrom.time: the log does not reach back to {name}; leave the time out"
-        );
-        let end = end_of_log(&log, name, volume.time, time)?;
-        segments(&log, first, end.as_ref()).map(|_| end)
-    });
     Ok(Found {
         restored: Restored {
             backup: volume.name.clone(),
-            time: time.unwrap_or(volume.time).into(),
+            time: choice.time.unwrap_or(volume.time).into(),
         },
         params: json!({"version": volume.version}),
         backup: None,
-        end: end.transpose()?.flatten(),
+        end: search::end_after_volume(site, volume, choice)?,
         log,
     })
 }
 
 /// Restores what is chosen, and answers what that was. Shares go to all members of the site, the rest to `first`.
-pub fn give(site: &Site, first: &dyn Member, choice: &Choice) -> Result<Restored> {
-    let found = find(site, choice)?;
+pub fn give(site: &Site, first: &dyn Member, choice: &Choice, found: Found) -> Result<Restored> {
     let log_from = if let Some((repository, snapshot)) = &found.backup {
         let reader = repository.reader()?;
         let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
@@ -135,6 +110,9 @@ pub fn give(site: &Site, first: &dyn Member, choice: &Choice) -> Result<Restored
         if let Some(time) = choice.time {
             params["time"] = json!(time);
         }
+    }
+    if let Some(position) = &choice.position {
+        params["position"] = json!(position);
     }
     let mask = choice.mask.as_deref().unwrap_or_default();
     found.call(first, params, &mut |into| {
@@ -174,94 +152,7 @@ impl Found {
     }
 }
 
-fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot> {
-    let fits = |snapshot: &&Snapshot| {
-        let Record { name, taken, .. } = &snapshot.record;
-        let is_named = |wanted: &String| wanted == name || *wanted == taken.snapshot;
-        choice.backup.as_ref().is_none_or(is_named)
-            && choice.time.is_none_or(|time| taken.finished.0 <= time)
-    };
-    let Some(snapshot) = all.iter().rfind(fits) else {
-        let told = |it: &Snapshot| format!("{} of {}", it.record.name, it.record.taken.finished.0);
-        let newest: Vec<_> = all.iter().rev().take(5).map(told).collect();
-        let oldest = all.first().map(told).unwrap_or_default();
-        bail!(
-            "spec.restoreFrom: no backup fits (a snapshot is named by `volumeSnapshot`). The oldest is {oldest}, the newest are {}",
-            newest.join(", ")
-        );
-    };
-    let Record { name, engine, .. } = &snapshot.record;
-    // Objects that are applied anew after a disaster make backups of an empty database under old names.
-    let told = |it: &Snapshot| {
-        format!(
-            "{} of {}",
-            it.record.taken.snapshot, it.record.taken.finished.0
-        )
-    };
-    let same: Vec<_> = all.iter().filter(fits).map(told).collect();
-    ensure!(
-        choice.backup.is_none() || same.len() == 1,
-        "spec.restoreFrom.backup: several are called {name}; give one of these ids: {}",
-        same.join(", ")
-    );
-    ensure!(
-        *engine == choice.engine,
-        "spec.class: {name} is a backup of {engine}, not of {}",
-        choice.engine
-    );
-    Ok(snapshot)
-}
-
-/// An earlier backup in the place of one from which no log goes on, if its log leads past that.
-fn with_log<'a>(
-    site: &Site,
-    all: &'a [Snapshot],
-    chosen: &'a Snapshot,
-    choice: &Choice,
-) -> Result<&'a Snapshot> {
-    let Record {
-        cluster_uid, taken, ..
-    } = &chosen.record;
-    let is_base = |it: &&Snapshot| {
-        let other = &it.record.taken;
-        it.record.cluster_uid == *cluster_uid
-            && other.log_from.is_some()
-            && other.finished <= taken.finished
-    };
-    let base = all
-        .iter()
-        .rfind(is_base)
-        .filter(|_| taken.log_from.is_none() && choice.backup.is_none());
-    let Some(base) = base else { return Ok(chosen) };
-    let later = Log::of(site, cluster_uid)?.marks(taken.finished.0.as_second())?;
-    Ok(if later.is_empty() { chosen } else { base })
-}
-
-/// Up to where the log after the backup `name` is needed; `None` when there is none.
-fn end_of_log(
-    log: &Log,
-    name: &str,
-    finished: Timestamp,
-    time: Option<Timestamp>,
-) -> Result<Option<Mark>> {
-    let mut marks = log.marks(finished.as_second())?;
-    let end = match time {
-        None => marks.pop(),
-        Some(time) => {
-            let reach = marks
-                .last()
-                .map_or(Ok(finished), |last| Timestamp::from_second(last.time))?;
-            let covers = |mark: &Mark| Timestamp::from_second(mark.time).is_ok_and(|it| it >= time);
-            Some(marks.into_iter().find(covers).with_context(|| {
-                format!("spec.restoreFrom.time: the log after {name} is stored until {reach}, not until {time}")
-            })?)
-        }
-    };
-    end.as_ref().map(|end| log.prove(end)).transpose()?;
-    Ok(end)
-}
-
-/// Names and objects of the segments between a backup and a mark. Only the engine can tell whether one between is missing.
+/// Names and objects of the segments between a backup and a mark.
 fn segments(
     log: &Log,
     first: Option<&String>,

@@ -12,7 +12,7 @@ use backlot_core::health::Source;
 use backlot_core::protection::mover::{Mover, Work};
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts, archiver, probes};
-use backlot_core::{names, origin, pods, validate};
+use backlot_core::{names, origin, pods, receipt, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::errors::describe;
@@ -30,7 +30,7 @@ use crate::caches::Caches;
 use crate::context::Operator;
 use crate::mover_keys::keyring;
 use crate::protection_outcomes::{FailedActs, restored};
-use crate::{questions, status};
+use crate::{questions, receipts, status};
 
 /// Pause while caches fill, and between two looks at all archivers; those ask nobody.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -85,6 +85,7 @@ impl Caches {
         Some(decide(Offers {
             stores: &stores,
             namespace,
+            uid: known.metadata.uid.as_deref().unwrap_or_default(),
             labels: known.labels(),
         }))
     }
@@ -93,7 +94,8 @@ impl Caches {
 impl<A: Agents> Protection<A> {
     fn decide(&self, key: &Key, epoch: u64, offers: Offers<'_>) -> protection::Step {
         let (operator, caches) = (&self.operator, &self.operator.caches);
-        let backups = shared(caches.backups.group(key));
+        let mut backups = shared(caches.backups.group(key));
+        backups.retain(|it| !receipt::awaits_status(&**it));
         let mover = caches.movers.get(&Key {
             namespace: operator.facts(epoch).namespace,
             name: names::mover(&key.namespace, &key.name),
@@ -102,12 +104,14 @@ impl<A: Agents> Protection<A> {
             let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
             database.spec.backup.is_some()
                 || database.spec.restore_from.is_some()
+                || database.status.iter().any(|it| it.backup.is_some())
                 || offers.default_for(&database).is_some()
                 || conditions
                     .any(|it| [protection::PROTECTED, protection::RESTORED].contains(&&*it.type_))
         };
         let mut operations = shared(caches.operations.all());
         operations.retain(|it| restored(it).as_ref() == Some(key) && !it.is_over());
+        operations.retain(|it| !receipt::awaits_status(&**it));
         if backups.is_empty()
             && operations.is_empty()
             && mover.is_none()
@@ -162,6 +166,9 @@ impl<A: Agents> Controller for Protection<A> {
         if !caches.know_backups(&key.namespace, &operator.facts(epoch).namespace) {
             return Ok(Some(PAUSE));
         }
+        if Box::pin(receipts::sync_database(operator, key)).await? {
+            return Ok(Some(PAUSE));
+        }
         let decide = |offers: Offers<'_>| self.decide(key, epoch, offers);
         let step = match caches.with_offers(&key.namespace, decide) {
             Some(step) => step,
@@ -170,6 +177,7 @@ impl<A: Agents> Controller for Protection<A> {
             None => decide(Offers {
                 stores: &[],
                 namespace: &key.namespace,
+                uid: "",
                 labels: &BTreeMap::new(),
             }),
         };
@@ -425,9 +433,13 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
     let files = match &mover.work {
         Work::Task(task) => {
             let keys = keyring(operator, mover, task, &facts.namespace).await?;
-            let (place, task) = (mover.store.spec.place(), task.clone());
+            let job = Job {
+                place: mover.store.spec.place(),
+                task: task.clone(),
+                quota_bytes: mover.quota_bytes(),
+            };
             let files = [
-                (job::JOB, serde_json::to_vec(&Job { place, task })?),
+                (job::JOB, serde_json::to_vec(&job)?),
                 (job::KEYS, serde_json::to_vec(&keys)?),
             ];
             files

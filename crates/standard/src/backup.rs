@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::result::Exit;
+use crate::segment_names::SegmentNames;
 
 /// Paths of the verbs that a mover calls begin so; the verb's name follows.
 pub const DATA_PATH: &str = "/v1/data/";
@@ -29,6 +30,10 @@ pub struct Backup {
     /// When a backup is given to a new cluster.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restore_phase: RestorePhase,
+    /// Volume space that the founder needs for a restore, as a multiple of the backup's size; 1 when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub restore_space_factor: Option<u8>,
     /// Whether a copy of the leader's volume, as a power failure leaves it, can be restored.
     #[serde(default, skip_serializing_if = "is_default")]
     pub volume_snapshots: bool,
@@ -36,6 +41,9 @@ pub struct Backup {
     /// where there is no restore to a point in time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spool: Option<String>,
+    /// How the segments in the spool are numbered, so that gaps are detected before a restore. Since 0.12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segment_names: Option<SegmentNames>,
     /// Language of the masks that `restore` applies, e.g. `SQL`; absent where it applies none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub masks: Option<String>,
@@ -164,6 +172,30 @@ pub struct LogStatus {
     pub since: i64,
     /// How far the store has it.
     pub state: LogState,
+}
+
+/// Result of the archiver's latest check of the store. Times are Unix seconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ArchiveReport {
+    /// End of the oldest backup whose log reaches the newest backup without a gap.
+    pub recoverable_from: Option<i64>,
+    /// Why the present state cannot be restored from the newest backup.
+    pub problem: Option<ArchiveProblem>,
+    /// The cluster is stopping, and the archiver collects the segments that the shutdown writes.
+    pub draining: bool,
+}
+
+/// Damage to the newest backup or to the log after it. Times are Unix seconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveProblem {
+    /// End of that backup. A later backup resolves the problem.
+    pub backup_finished: i64,
+    /// The last time before a gap in the log.
+    pub recoverable_to: Option<i64>,
+    /// Names the damaged object.
+    pub message: String,
 }
 
 /// How far a store has a log.

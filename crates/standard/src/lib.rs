@@ -22,6 +22,7 @@ pub mod request;
 pub mod result;
 pub mod rotation;
 pub mod sealed;
+pub mod segment_names;
 pub mod status;
 pub mod tls;
 pub mod verb;

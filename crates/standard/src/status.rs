@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::AppliedAccounts;
 use crate::backup::LogStatus;
 use crate::manifest::DurabilityLevel;
 use crate::operation::OperationReport;
-use crate::result::{DataState, HealthOutput, RoleOutput};
+use crate::result::{DataState, Disruption, HealthOutput, RoleOutput};
 use crate::rotation::AppliedRotation;
 use crate::tls::AppliedTls;
 
@@ -72,15 +73,36 @@ pub struct MemberStatus {
     /// Its spool, while the engine fills one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
+    /// The archiver's latest report. Since 0.12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<crate::backup::ArchiveReport>,
     /// Its link, if its view has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,
     /// What keeps the member from going on, when something does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
+    /// Current warnings and risks from the image's verbs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// Operations that are not yet done, and the last ones that ended (at most 8).
     #[serde(default)]
     pub operations: Vec<OperationReport>,
+}
+
+/// A warning or risk that a database image reported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Warning {
+    /// The member that reported it.
+    pub member: String,
+    /// The verb that reported it, such as `health` or `backup`.
+    pub verb: String,
+    /// The image's text.
+    pub message: String,
+    /// If set, the message describes a consequence of this disruption, not a current problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applies_to: Option<Disruption>,
 }
 
 /// What `backlot-agent status` prints for a person at a member.
@@ -109,6 +131,9 @@ pub struct ElectionStatus {
     pub leader: String,
     /// Who votes. A member that is to go must not be among them any more.
     pub voters: Vec<String>,
+    /// The leader lease in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_milliseconds: Option<u64>,
 }
 
 /// Which build of the agent runs.

@@ -32,7 +32,7 @@ spec:
             properties:
               atOnce:
                 default: 4
-                description: How many backups are written at the same time, of one namespace one fewer; others wait.
+                description: Number of concurrent backups. Half of the slots are reserved for namespaces with no running backup.
                 format: uint32
                 maximum: 100.0
                 minimum: 1.0
@@ -96,7 +96,9 @@ spec:
                 nullable: true
                 type: string
               copies:
-                description: Namespaces that may restore backups of others. Each may restore its own.
+                description: |-
+                  Namespaces that may restore backups of others. A namespace that was re-created, or is in another
+                  Kubernetes cluster, needs an entry from its name to its name.
                 items:
                   description: Leave to restore backups of one namespace in another. Who has it can read all of that data.
                   properties:
@@ -105,6 +107,10 @@ spec:
                       type: string
                     to:
                       description: Namespace in which they may be restored.
+                      type: string
+                    toUid:
+                      description: UID of that namespace. When absent, any later namespace with the same name has the permission too.
+                      nullable: true
                       type: string
                   required:
                   - from
@@ -255,6 +261,13 @@ spec:
                   type: object
                 description: Images that remove personal data from a copy, by the name that `restoreFrom.maskImage` gives.
                 type: object
+              minimumRetentionDays:
+                description: Number of days that remain restorable, regardless of a Database's `keep`.
+                format: uint32
+                maximum: 3660.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               namespaces:
                 description: Namespaces that may use the store; `{}` is all.
                 properties:
@@ -284,6 +297,42 @@ spec:
                       type: string
                     description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
                     type: object
+                type: object
+              quota:
+                description: Limits the size of each namespace's backups and logs. Unlimited when absent.
+                nullable: true
+                properties:
+                  overrides:
+                    description: Limits for individual namespaces.
+                    items:
+                      description: The limit for one namespace.
+                      properties:
+                        namespace:
+                          description: Name of the namespace.
+                          type: string
+                        size:
+                          anyOf:
+                          - {}
+                          - {}
+                          description: Its limit, e.g. "2Ti".
+                          maxLength: 64
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                      required:
+                      - namespace
+                      - size
+                      type: object
+                    type: array
+                  perNamespace:
+                    anyOf:
+                    - {}
+                    - {}
+                    description: The limit for namespaces without an override, e.g. "100Gi".
+                    maxLength: 64
+                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                    x-kubernetes-int-or-string: true
+                required:
+                - perNamespace
                 type: object
               s3:
                 description: A bucket of S3, or of a store that speaks its protocol.
@@ -366,7 +415,7 @@ spec:
             properties:
               conditions:
                 default: []
-                description: 'Ready: it was written to and read from after its last edit.'
+                description: 'Ready: the latest probe could write, read and list an object.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -401,6 +450,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lastProbeTime:
+                description: When the last successful probe ended.
+                format: date-time
+                nullable: true
+                type: string
               observedGeneration:
                 default: -1
                 description: Generation of the spec that this status describes.

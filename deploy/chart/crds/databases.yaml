@@ -297,6 +297,28 @@ spec:
                 required:
                 - type
                 type: object
+              failover:
+                description: Timeouts of failure detection.
+                properties:
+                  hangTimeoutSeconds:
+                    description: |-
+                      How long a volume may hang, or an engine may report that it cannot serve, before other members take over;
+                      30 when absent.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 10.0
+                    nullable: true
+                    type: integer
+                  leaseSeconds:
+                    description: |-
+                      How long a leader accepts writes without reaching a majority; 2 when absent. A longer lease tolerates longer
+                      network and node pauses, and delays failover after a node loss. Only for engines whose leader Backlot elects.
+                    format: uint32
+                    maximum: 60.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
               inheritedMetadata:
                 description: |-
                   Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing
@@ -467,7 +489,7 @@ spec:
                 nullable: true
                 properties:
                   backup:
-                    description: 'Name of a Backup, or the id of its snapshot: its data, and nothing later.'
+                    description: 'Name of a Backup, or the id of its snapshot: its data, and with `time` the log after it.'
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -492,6 +514,13 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  position:
+                    description: A position in the engine's log, such as an LSN. The log after `backup` is replayed up to it, exclusively.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[-0-9A-Za-z./:_]+$
+                    type: string
                   store:
                     description: Name of the BackupStore.
                     maxLength: 63
@@ -514,8 +543,8 @@ spec:
                 - store
                 type: object
                 x-kubernetes-validations:
-                - message: 'spec.restoreFrom: name a backup or a time, not both; and no backup beside a volumeSnapshot'
-                  rule: '!has(self.backup) || !(has(self.time) || has(self.volumeSnapshot))'
+                - message: 'spec.restoreFrom: set backup or volumeSnapshot, not both'
+                  rule: '!has(self.backup) || !has(self.volumeSnapshot)'
               rotation:
                 description: When Backlot's own keys and the passwords of the type's own users are replaced; never when absent.
                 properties:
@@ -701,69 +730,30 @@ spec:
                 nullable: true
                 properties:
                   inPlace:
-                    description: The last restore in place, from when it has begun.
+                    description: The last in-place restore, from the start of its switch.
                     nullable: true
                     properties:
                       clusterUid:
-                        description: 'Identity of the new cluster: the UID of the Operation.'
+                        default: ''
+                        description: Identity of the new cluster.
                         type: string
-                      from:
-                        description: What the new one begins with.
-                        properties:
-                          backup:
-                            description: 'Name of a Backup, or the id of its snapshot: its data, and nothing later.'
-                            maxLength: 253
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          database:
-                            description: 'Whose backup: `name` in this namespace, or `namespace/name`. It need not exist any more.'
-                            maxLength: 96
-                            minLength: 1
-                            pattern: ^([a-z0-9][-a-z0-9]*/)?[a-z][-a-z0-9]*$
-                            type: string
-                          mask:
-                            description: Statements that remove personal data, e.g. in SQL; they run before anybody can connect.
-                            maxLength: 16384
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          maskImage:
-                            description: |-
-                              Name of one of the store's `masks`: an image that removes personal data as a client of the copy, before any
-                              other gets a route or a password.
-                            maxLength: 63
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          store:
-                            description: Name of the BackupStore.
-                            maxLength: 63
-                            minLength: 1
-                            type: string
-                          time:
-                            description: 'A moment, e.g. "2026-12-17T03:10:00Z". Where no log was stored: the newest backup before it.'
-                            format: date-time
-                            maxLength: 40
-                            nullable: true
-                            type: string
-                          volumeSnapshot:
-                            description: 'Name of a Backup that is a VolumeSnapshot in this namespace: its data, and with `time` the log after it.'
-                            maxLength: 253
-                            minLength: 1
-                            nullable: true
-                            type: string
-                        required:
-                        - database
-                        - store
-                        type: object
+                      operation:
+                        default: ''
+                        description: UID of the Operation.
+                        type: string
                       replaces:
-                        description: Identity of the one that is set aside.
+                        default: ''
+                        description: Identity of the cluster that is set aside.
                         type: string
-                    required:
-                    - clusterUid
-                    - from
-                    - replaces
+                      since:
+                        description: When the switch was ordered.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      summary:
+                        default: ''
+                        description: Description of the restored data.
+                        type: string
                     type: object
                   inherited:
                     description: 'What holds without `spec.backup`: the default of a BackupStore.'
@@ -874,7 +864,7 @@ spec:
                     nullable: true
                     type: string
                   recoverableFrom:
-                    description: When the oldest backup that is kept ended.
+                    description: 'The earliest time from which every moment can be restored. Without a log: the end of the oldest backup.'
                     format: date-time
                     nullable: true
                     type: string
@@ -885,6 +875,23 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  restoreFailures:
+                    description: Failed attempts of the restore.
+                    nullable: true
+                    properties:
+                      count:
+                        description: Number of failed attempts.
+                        format: uint32
+                        minimum: 0.0
+                        type: integer
+                      last:
+                        description: When the last one failed.
+                        format: date-time
+                        type: string
+                    required:
+                    - count
+                    - last
+                    type: object
                   restored:
                     description: What this Database began with.
                     nullable: true
@@ -900,6 +907,10 @@ spec:
                     - backup
                     - time
                     type: object
+                  stagingDatabase:
+                    description: Name of the Database in which an in-place restore is being prepared.
+                    nullable: true
+                    type: string
                   volume:
                     description: The volume snapshot that it begins with, from when that was found fit.
                     nullable: true
@@ -1507,10 +1518,31 @@ spec:
                 - message
                 - steps
                 type: object
+              secretSerial:
+                description: Highest serial number seen in the cluster's Secret. A Secret with a lower one is an outdated copy.
+                format: uint64
+                minimum: 0.0
+                nullable: true
+                type: integer
               selector:
                 description: Label selector of the members' pods, for /scale.
                 nullable: true
                 type: string
+              stop:
+                description: Progress of the stop, while `spec.stopped` is set.
+                nullable: true
+                properties:
+                  logArchived:
+                    default: false
+                    description: Whether every write before that time is in the log archive.
+                    type: boolean
+                  requestedAt:
+                    description: When the operator observed `spec.stopped`.
+                    format: date-time
+                    type: string
+                required:
+                - requestedAt
+                type: object
               summary:
                 description: One line for people.
                 nullable: true
@@ -1551,6 +1583,33 @@ spec:
                 description: Engine version that members run.
                 nullable: true
                 type: string
+              warnings:
+                description: Warnings from the database image. They do not affect the conditions.
+                items:
+                  description: A warning or risk that a database image reported.
+                  properties:
+                    appliesTo:
+                      description: A disruption of one member.
+                      enum:
+                      - restart
+                      - leaderChange
+                      nullable: true
+                      type: string
+                    member:
+                      description: The member that reported it.
+                      type: string
+                    message:
+                      description: The image's text.
+                      type: string
+                    verb:
+                      description: The verb that reported it, such as `health` or `backup`.
+                      type: string
+                  required:
+                  - member
+                  - message
+                  - verb
+                  type: object
+                type: array
             type: object
         required:
         - spec

@@ -85,6 +85,14 @@ spec:
                     x-kubernetes-validations:
                     - message: 'spec.recoverQuorum.acceptDataLoss must be true: writes that only the lost members had are gone'
                       rule: self
+                  member:
+                    description: |-
+                      Last resort: this member becomes the leader without an election. All other members discard their data and copy
+                      this member's, even if they have more.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
                 required:
                 - acceptDataLoss
                 type: object
@@ -99,14 +107,14 @@ spec:
                 nullable: true
                 type: object
               restore:
-                description: All members stop, and new ones begin with a backup. Names and passwords stay; the old volumes are set aside.
+                description: Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.
                 nullable: true
                 properties:
                   from:
                     description: Which backup.
                     properties:
                       backup:
-                        description: 'Name of a Backup, or the id of its snapshot: its data, and nothing later.'
+                        description: 'Name of a Backup, or the id of its snapshot: its data, and with `time` the log after it.'
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -131,6 +139,13 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      position:
+                        description: A position in the engine's log, such as an LSN. The log after `backup` is replayed up to it, exclusively.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        pattern: ^[-0-9A-Za-z./:_]+$
+                        type: string
                       store:
                         description: Name of the BackupStore.
                         maxLength: 63
@@ -153,8 +168,8 @@ spec:
                     - store
                     type: object
                     x-kubernetes-validations:
-                    - message: 'spec.restore.from: name a backup or a time, not both; and no backup beside a volumeSnapshot'
-                      rule: '!has(self.backup) || !(has(self.time) || has(self.volumeSnapshot))'
+                    - message: 'spec.restore.from: set backup or volumeSnapshot, not both'
+                      rule: '!has(self.backup) || !has(self.volumeSnapshot)'
                   replaces:
                     description: |-
                       Consent: the Database's `status.clusterUid`. It changes by the restore, so this Operation does no harm when

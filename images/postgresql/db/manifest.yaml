@@ -5,6 +5,7 @@ version: "15"
 components:
   - {name: data, leader: one, members: {min: 1, default: 3, max: 9}, minimumMemoryBytes: 134217728}
 elections: agent
+membership: {relocatable: true}
 durability: [{level: Quorum, confirms: flushed}, {level: Async, confirms: flushed}]
 ports:
   - {name: postgresql, port: 5432, purpose: client}
@@ -82,6 +83,7 @@ backup:
   methods: [{name: basebackup, consistency: exact, containsSecrets: true}]
   volumeSnapshots: true
   spool: /data/spool
+  segmentNames: {segment: "@@@@@@@@########000000##", history: "@@@@@@@@.history"}
   masks: SQL
 links:
   mirror: {mechanism: physical streaming, port: 5432, lagUnit: bytes, sameLine: true}

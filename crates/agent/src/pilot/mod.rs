@@ -22,7 +22,7 @@ pub mod verb;
 pub mod view;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -31,6 +31,7 @@ use std::time::Duration;
 use backlot_election::Order;
 use backlot_member::config;
 use backlot_member::last_good::LastGood;
+use backlot_member::volume::Volume;
 use backlot_standard::layout;
 use backlot_standard::status::AgentBuild;
 use serde::de::DeserializeOwned;
@@ -63,6 +64,8 @@ pub struct MemberName {
     pub id: String,
     /// UID of its cluster.
     pub cluster_uid: String,
+    /// Namespace of its pod.
+    pub namespace: Option<String>,
     /// Present address; empty when not known.
     pub address: String,
     /// Memory limit of its container in bytes; 0 = not known.
@@ -78,6 +81,7 @@ impl MemberName {
         Self {
             id: read(layout::env::MEMBER),
             cluster_uid: read(layout::env::CLUSTER_UID),
+            namespace: Some(read(layout::env::NAMESPACE)).filter(|it| !it.is_empty()),
             address: read(layout::env::POD_IP),
             memory_limit: read(layout::env::MEMORY_LIMIT).parse().unwrap_or(0),
             is_from_snapshot: read(layout::env::FROM_SNAPSHOT) == "true",
@@ -256,7 +260,10 @@ async fn pilot(settings: Settings) -> Result<(), PilotError> {
     };
     started("/run/db cannot be prepared", prepare_tmpfs(&settings))?;
     let image = image::load(&settings.paths);
-    let identity = tls::Identity::load(&settings.paths.at(layout::IDENTITY_DIR))?;
+    let identity = tls::Identity::load(
+        &settings.paths.at(layout::IDENTITY_DIR),
+        member.namespace.as_deref(),
+    )?;
     let (state_directory, is_volume, state) =
         load_state(&settings, &member, &image, &identity, &hello);
     // What lies on somebody else's volume is not ours to go on with.
@@ -322,6 +329,7 @@ fn start_tasks(pilot: &Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
         tokio::task::spawn_local(api::local::answer(people, pilot.clone()));
     }
     tokio::task::spawn_local(usage::measure(pilot.clone()));
+    tasks::volume_probe::spawn(pilot);
     tokio::task::spawn_local(usage::watch_memory(pilot.clone()));
     tokio::task::spawn_local(spool::keep(pilot.clone()));
     tokio::task::spawn_local(reactions::lead(pilot.clone()));
@@ -354,6 +362,27 @@ fn read_own<T: Default + DeserializeOwned>(ours: bool, directory: &Path, name: &
     ours.then(read).flatten().unwrap_or_default()
 }
 
+/// Claims the volume and loads its view. A copy from another namespace gets no view, so nothing starts until the
+/// operator has sent the new addresses.
+fn open_volume(
+    directory: &Path,
+    is_volume: bool,
+    relocatable: bool,
+    member: &MemberName,
+    identity: &tls::Identity,
+) -> (Volume, Option<view::Held>) {
+    let volume = identity::claim(directory, is_volume, member);
+    match view::copied_from(directory, member) {
+        _ if !volume.is_own() => (volume, None),
+        Some(_) if relocatable => (volume, None),
+        Some(namespace) => (Volume::copied_from(&namespace), None),
+        None => (
+            volume,
+            view::load(directory, &identity.ca_keys, &member.cluster_uid),
+        ),
+    }
+}
+
 fn load_state(
     settings: &Settings,
     member: &MemberName,
@@ -366,10 +395,9 @@ fn load_state(
         Ok(manifest) => identity::state_directory(&settings.paths, manifest),
         Err(_) => (settings.paths.session().join("state"), false),
     };
-    let volume = identity::claim(&directory, is_volume, member);
+    let relocatable = manifest.is_ok_and(|it| it.membership.relocatable);
+    let (volume, view) = open_volume(&directory, is_volume, relocatable, member, identity);
     let ours = volume.is_own();
-    let load = || view::load(&directory, &identity.ca_keys, &member.cluster_uid);
-    let view = ours.then(load).flatten();
     let mut last_good: LastGood = read_own(ours, &directory, state::LAST_GOOD);
     if let (Some(held), Ok(manifest)) = (&view, manifest) {
         last_good.note_wanted(&config::wanted(&held.view, &member.id, manifest));
@@ -384,7 +412,12 @@ fn load_state(
         register: None,
         raised_memory: 0,
         usage: BTreeMap::new(),
+        stalled_volumes: BTreeSet::new(),
+        force_after_term: None,
+        warnings: verb::warnings::Warnings::default(),
         log: None,
+        archive: None,
+        archive_reports: 0,
         leads: false,
         request: None,
         requested: false,

@@ -1,7 +1,7 @@
 //! The spool: a directory into which the engine puts its log until a mover has stored it (SPEC §5.6).
 //!
 //! Invariants: it is made only before a start, so an engine that runs beside one has filled it from
-//! its first write on; nothing leaves it but by a mover's word, or because nobody wants an archive.
+//! its first write on; the agent removes a segment only when a mover has stored it, or archiving is off.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,8 @@ const RECORD: &str = ".backlot.json";
 /// A mover confirms every minute; after three that it missed, people should know.
 const BEHIND_SECONDS: i64 = 240;
 const PAUSE: Duration = Duration::from_secs(10);
+/// How long a terminating agent waits for the archiver.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Most segments that are named at once.
 const LISTED: usize = 4096;
 
@@ -158,6 +160,40 @@ pub async fn confirm(pilot: &Pilot, directory: PathBuf, until: i64) -> io::Resul
     disk::apart(note).await?;
     look(pilot).await;
     Ok(())
+}
+
+/// If the whole cluster is stopping, waits until the archiver has the segments that the engine's shutdown wrote.
+pub async fn wait_until_drained(pilot: &Pilot) {
+    let is_draining = pilot
+        .state
+        .borrow()
+        .archive
+        .as_ref()
+        .is_some_and(|it| it.draining);
+    let Some(directory) = directory(pilot).filter(|_| is_draining) else {
+        return;
+    };
+    let drained = async {
+        loop {
+            let directory = directory.clone();
+            let left = disk::apart(move || segments(&directory))
+                .await
+                .unwrap_or_default();
+            // The archiver reports after it has marked the segments that it took.
+            let seen = pilot.state.borrow().archive_reports;
+            pilot.until(|state| state.archive_reports > seen).await;
+            if left.is_empty() {
+                return;
+            }
+        }
+    };
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        log::event(
+            log::Level::Error,
+            "the archiver did not confirm the last log segments",
+            &[],
+        );
+    }
 }
 
 /// Names of the oldest segments, in order.

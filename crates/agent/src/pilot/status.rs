@@ -106,7 +106,7 @@ impl Pilot {
                 Some(role)
             }),
             election: state.election_status(&self.member.id),
-            health: manifest.and_then(|manifest| fresh(state.health.as_ref(), manifest).cloned()),
+            health: manifest.and_then(|manifest| state.reported_health(manifest)),
             config: self.config_status(),
             nearly_full: (state.usage.iter())
                 .filter_map(|(volume, usage)| Some((volume.clone(), usage.step?)))
@@ -116,8 +116,13 @@ impl Pilot {
                 .collect(),
             restored: state.history.restored,
             log: state.log,
+            archive: state.log.and(state.archive.clone()),
             link: state.link_report(),
-            blocked: state.blocked.clone().or_else(|| state.no_vote.clone()),
+            blocked: state
+                .volume_stall()
+                .or_else(|| state.blocked.clone())
+                .or_else(|| state.no_vote.clone()),
+            warnings: state.warnings.current(),
             operations: self.recent_operations(),
         }
     }

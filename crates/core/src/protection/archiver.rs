@@ -20,7 +20,6 @@ pub fn is_served(database: &Database) -> bool {
     wants_archive(database).is_some()
         && groups.any(|it| it.founded)
         && !stopping::is_stopped(database)
-        && database.metadata.deletion_timestamp.is_none()
 }
 
 /// The archivers of one namespace, for those of its Databases that are served.
@@ -45,6 +44,7 @@ pub fn wanted(
             &clusters,
             store.spec.place(),
             &store.spec.secret,
+            &store.spec.quota,
             &operator.agent_image,
         );
         (serde_json::to_string(&made_of).ok()?, store.uid()).hash(&mut hasher);

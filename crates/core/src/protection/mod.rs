@@ -13,6 +13,7 @@ pub mod stores;
 mod in_place;
 mod masking;
 mod pod;
+mod preflight;
 mod restoring;
 mod schedule;
 mod snapshots;
@@ -36,7 +37,7 @@ use crate::conditions::NOT_FULLY_APPLIED;
 use crate::reason::truncate;
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
-use crate::{origin, stopping};
+use crate::{origin, receipt, stopping};
 use mover::Mover;
 use stores::Offers;
 
@@ -192,12 +193,16 @@ fn look_after(
         step.again = Some(SOON);
         return;
     }
-    if stopping::is_stopped(database) && !subject.is_closed() {
-        // Nothing is written, so nothing is due, and status stays as it was. Who asks for a backup gets an answer.
-        taking::advance(facts, subject, step);
-        return snapshots::finish(of_snapshots, subject, step);
-    }
     let mut status = database.status.clone().unwrap_or_default();
+    let is_shutting_down =
+        database.spec.stopped && status.stop.as_ref().is_some_and(|it| it.log_archived);
+    if (is_shutting_down || stopping::is_stopped(database)) && !subject.is_closed() {
+        // No backup is due without writes, but a requested one gets an answer.
+        taking::advance(facts, subject, step);
+        snapshots::finish(of_snapshots, subject, step);
+        verdict::tell_stopped(subject, &mut status);
+        return write_status(database, status, step);
+    }
     let is_restoring = restoring::advance(facts, subject, &mut status, step);
     if !is_restoring {
         taking::advance(facts, subject, step);
@@ -211,18 +216,22 @@ fn look_after(
     status
         .backup
         .take_if(|it| *it == ProtectionStatus::default());
-    if database.status.as_ref() != Some(&status) {
-        let status = Some(status);
-        let told = Database {
-            status,
-            ..database.clone()
-        };
-        step.acts.insert(0, Act::Tell(Box::new(told)));
-    }
+    write_status(database, status, step);
     if is_restoring {
         step.again = Some(SOON);
     } else if subject.settings.is_some() {
         step.again.get_or_insert(LATER);
+    }
+}
+
+/// Writes the status before all other acts, if it has changed.
+fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
+    if database.status.as_ref() != Some(&status) {
+        let updated = Database {
+            status: Some(status),
+            ..database.clone()
+        };
+        step.acts.insert(0, Act::Tell(Box::new(updated)));
     }
 }
 
@@ -356,8 +365,7 @@ fn is_open(backup: &Backup) -> bool {
 }
 
 fn made(backup: &Backup) -> Timestamp {
-    let made = backup.metadata.creation_timestamp.as_ref();
-    made.map_or(Timestamp::UNIX_EPOCH, |time| time.0)
+    receipt::created(backup).map_or(Timestamp::UNIX_EPOCH, |time| time.0)
 }
 
 fn taken(backup: &Backup) -> Option<&backlot_api::backup::Taken> {

@@ -15,7 +15,7 @@ use kube::ResourceExt as _;
 use super::{Act, Facts, Step, Subject};
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
-use crate::{names, pods};
+use crate::{names, pods, staging};
 
 /// A mover that is wanted.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,6 +30,19 @@ pub struct Mover {
     pub store: Shared<BackupStore>,
     /// The work.
     pub work: Work,
+}
+
+impl Mover {
+    /// The namespace's quota in the store. An invalid quantity allows nothing.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        let quota = self.store.spec.quota.as_ref()?;
+        let own = quota
+            .overrides
+            .iter()
+            .find(|it| it.namespace == self.namespace);
+        let size = own.map_or(&quota.per_namespace, |it| &it.size);
+        Some(crate::quantity::bytes(size).unwrap_or(0))
+    }
 }
 
 /// What runs in a mover's pod.
@@ -108,9 +121,14 @@ pub(super) fn want(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     job: &str,
-    work: (&Shared<BackupStore>, Work),
+    mut work: (&Shared<BackupStore>, Work),
     step: &mut Step,
 ) {
+    if let Work::Task(Task::Restore(cluster, choice)) = &mut work.1
+        && !facts.offers.may_copy(work.0, cluster.directory())
+    {
+        choice.namespace_uid = Some(facts.offers.uid.to_owned());
+    }
     step.job = Some(job.to_owned());
     if facts
         .mover
@@ -140,16 +158,20 @@ pub(super) fn cluster<'a>(
         name: member.clone(),
         address: format!(
             "{}:{AGENT_PORT}",
-            names::dns(member, &name, &namespace, domain)
+            names::dns(member, &staging::cluster_name(database), &namespace, domain)
         ),
     };
     let status = database.status.as_ref();
     Cluster {
+        namespace: namespace.clone(),
         uid: status
             .and_then(|it| it.cluster_uid.clone())
             .unwrap_or_default(),
         repository: format!("{namespace}/{name}"),
         members: members.into_iter().map(member).collect(),
+        is_stopping: database.spec.stopped
+            || crate::origin::pending_switch(database).is_some()
+            || database.metadata.deletion_timestamp.is_some(),
         name,
     }
 }

@@ -56,7 +56,12 @@ pub fn listing_pod(
     let from = json!({"fieldPath": format!("metadata.annotations['{JOB}']")});
     let source = json!({"downwardAPI": {"items": [{"path": job::JOB, "fieldRef": from}]}});
     let spec = spec(store, &task, source, image);
-    let annotations = json!({JOB: json!(Job { place, task }).to_string()});
+    let job = Job {
+        place,
+        task,
+        quota_bytes: None,
+    };
+    let annotations = json!({JOB: json!(job).to_string()});
     let metadata = json!({"generateName": "list-backups-", "annotations": annotations});
     complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
@@ -95,7 +100,13 @@ fn spec(store: &BackupStore, task: &Task, job: Value, image: &str) -> Value {
     let mut mounts = vec![json!({"name": "job", "mountPath": job::DIRECTORY, "readOnly": true})];
     if let Some(claim) = &store.claim {
         volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
-        mounts.push(json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads}));
+        let mut mount = json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads});
+        // A mover that processes a tenant's data gets only that tenant's directory.
+        if let Some(cluster) = task.clusters().first() {
+            mount["subPath"] = json!(cluster.directory());
+            mount["mountPath"] = json!(format!("{}/{}", job::CLAIM, cluster.directory()));
+        }
+        mounts.push(mount);
     }
     let container = json!({
         "image": image,

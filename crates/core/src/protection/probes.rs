@@ -1,4 +1,4 @@
-//! Whether a store works: a mover tries it after each edit, and every minute while it does not.
+//! Whether a store works: a mover tries it after each edit, every five minutes, and every minute while it fails.
 
 use backlot_api::job::{Outcome, Task};
 use backlot_api::{BackupStore, Shared};
@@ -13,6 +13,8 @@ use crate::names;
 
 /// Seconds between two tries.
 const AGAIN: i64 = 60;
+/// Seconds between two probes of a working store.
+const INTERVAL: i64 = 300;
 
 /// What is done for a store. `pod` has the name of its probe; `trouble` is why that could not be started.
 pub fn acts(
@@ -35,7 +37,11 @@ pub fn acts(
     // The probe succeeded, but the deletion of its pod was rejected.
     let is_left_over = told.is_some_and(|it| it.reason == NOT_FULLY_APPLIED)
         && pod.is_some_and(crate::pods::has_mover_ended);
-    if told.is_some_and(|it| it.status == "True")
+    let is_recent = status
+        .last_probe_time
+        .as_ref()
+        .is_some_and(|it| since(it.0, now) < INTERVAL);
+    if is_recent && told.is_some_and(|it| it.status == "True")
         || is_left_over
         || pod.is_some_and(|pod| mover::job_of(pod) != Some(&job))
     {
@@ -54,10 +60,13 @@ pub fn acts(
             ((false, "StoreFailed", why), vec![])
         }
         Run::Ended(Outcome::Failed(why), _) => ((false, "StoreFailed", why), stop()),
-        Run::Ended(..) => (
-            (true, "Probed", "written, read and listed".to_owned()),
-            vec![],
-        ),
+        Run::Ended(..) => {
+            status.last_probe_time = Some(now.into());
+            (
+                (true, "Probed", "written, read and listed".to_owned()),
+                vec![],
+            )
+        }
         Run::Waiting(Some(why)) => ((false, "MoverNotStarting", why), start),
         Run::Waiting(None) => return start,
         Run::Running => return vec![],

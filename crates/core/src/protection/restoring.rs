@@ -1,51 +1,60 @@
 //! A Database that begins with a backup: its founder is given the data and founds the cluster with it, or the cluster
 //! is given it once all members run. Then it is masked, and checked.
 //!
-//! Invariant: while `spec.restoreFrom` is there, no client is let in before a member says that it has a whole backup.
+//! Invariant: while `spec.restoreFrom` is there, no client is let in before the whole backup is loaded. A restore
+//! that cannot succeed ends with the reason `RestoreFailed`.
 
 use backlot_api::DatabaseStatus;
 use backlot_api::job::{Choice, Outcome, Task};
-use backlot_api::protection::{RestoreFrom, Volume};
+use backlot_api::protection::{RestoreFailures, RestoreFrom, Volume};
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
+use jiff::Timestamp;
 
 use super::mover::{self, Run, Work};
-use super::{Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, since, snapshots};
-use crate::founding_record;
-use crate::origin::{self, RESTORE_FAILED, RESTORING, VERIFICATION_FAILED};
+use super::{
+    Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, preflight, since, snapshots,
+};
+use crate::conditions::Conditions as _;
+use crate::origin::{self, RESTORE_FAILED, RESTORING, RETRYING, VERIFICATION_FAILED};
 use crate::reason::{Refusal, refuse};
+use crate::{founding_record, staging};
 
-/// Seconds until a restore that failed is begun anew.
+/// Seconds before the second attempt. The pause doubles with each further one.
 const AGAIN: i64 = 30;
+/// Attempts after which a restore has failed. Their pauses give the archiver time to store a recent log.
+const MAX_ATTEMPTS: u32 = 5;
 
-/// Moves a restore on; answers whether backups have to wait for it.
+/// Advances a restore. Returns whether backups have to wait for it.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> bool {
+    let database = subject.database();
+    if let Some(switch) = origin::completed_switch(database) {
+        subject.say(status, (RESTORED, true, "Restored", &switch.summary));
+        return false;
+    }
     let told = find(&status.conditions, RESTORED).cloned();
-    if told.as_ref().is_some_and(origin::is_over) {
+    if told.as_ref().is_some_and(origin::is_over) || origin::has_failed(database) {
         return subject.is_closed();
     }
-    let Some(from) = origin::of(subject.database()) else {
-        status
-            .conditions
-            .retain(|condition| condition.type_ != RESTORED);
+    let Some(from) = origin::of(database) else {
+        status.conditions.retain(|it| it.type_ != RESTORED);
         return false;
     };
-    let (takers, has_data) = takers(subject);
+    let backup = status.backup.get_or_insert_default();
+    if told.as_ref().is_some_and(|it| it.reason == RESTORE_FAILED) {
+        // The spec was edited after the failure.
+        backup.restore_failures = None;
+    }
+    let (takers, has_data) = takers(subject, backup.restored.is_some());
     let job = format!("restore-{}", subject.wanted.cluster_uid);
-    let run = mover::run(facts, &job);
-    let state = match run {
-        Some(Run::Ended(Outcome::Restored(restored), _))
-            if status
-                .backup
-                .as_ref()
-                .is_none_or(|it| it.restored.is_none()) =>
-        {
-            status.backup.get_or_insert_default().restored = Some(restored);
+    let state = match mover::run(facts, &job) {
+        Some(Run::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
+            (backup.restored, backup.restore_failures) = (Some(restored), None);
             step.job = Some(job);
             Ok(None)
         }
@@ -55,9 +64,11 @@ pub(super) fn advance(
             return true;
         }
         _ if has_data => finish(facts, subject, from, status, step),
+        Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(RESTORE_FAILED, why)),
         Some(Run::Ended(Outcome::Failed(why), at)) => {
-            step.job = (since(at, facts.now) < AGAIN).then_some(job);
-            Err(refuse(RESTORE_FAILED, why))
+            let failure = count_failure(status, at, &why);
+            step.job = is_pausing(facts, status).then_some(job);
+            Err(failure)
         }
         // The founder has not said it yet.
         Some(Run::Ended(..)) => {
@@ -66,22 +77,15 @@ pub(super) fn advance(
         }
         Some(Run::Waiting(_)) | None => {
             match begin(facts, subject, (from, &job), &takers, status, step) {
-                Ok(()) if told.is_some_and(|told| told.reason == RESTORE_FAILED) => return true,
+                Ok(()) if told.is_some_and(|told| told.reason == RETRYING) => return true,
                 begun => begun.map(|()| None),
             }
         }
     };
+    let progress = format!("a backup of {} is being restored", from.database);
     match &state {
         Ok(Some(message)) => subject.say(status, (RESTORED, true, "Restored", message)),
-        Ok(None) => subject.say(
-            status,
-            (
-                RESTORED,
-                false,
-                RESTORING,
-                &format!("a backup of {} is being restored", from.database),
-            ),
-        ),
+        Ok(None) => subject.say(status, (RESTORED, false, RESTORING, &progress)),
         Err(Refusal { reason, message }) => subject.say(status, (RESTORED, false, reason, message)),
     }
     step.again = Some(SOON);
@@ -89,12 +93,52 @@ pub(super) fn advance(
     !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
 }
 
-/// Members that can be given the data now, and whether it has arrived.
-fn takers(subject: Subject<'_>) -> (Vec<&MemberStatus>, bool) {
-    if subject.wanted.manifest.restores_running() {
-        let takers = Some(subject.serving()).filter(|_| subject.is_ready());
-        let has_data = subject.members().flatten().any(|member| member.restored);
-        return (takers.unwrap_or_default(), has_data);
+/// Counts the attempt that failed at this time, once. Returns the state of the restore after it.
+fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refusal {
+    let failures = &mut status.backup.get_or_insert_default().restore_failures;
+    let count = failures
+        .as_ref()
+        .map_or(1, |it| it.count + u32::from(since(it.last.0, at) > 0));
+    *failures = Some(RestoreFailures {
+        count,
+        last: at.into(),
+    });
+    if count < MAX_ATTEMPTS {
+        refuse(
+            RETRYING,
+            format!("attempt {count} of {MAX_ATTEMPTS} failed: {why}"),
+        )
+    } else {
+        refuse(
+            RESTORE_FAILED,
+            format!("gave up after {count} attempts: {why}"),
+        )
+    }
+}
+
+/// Whether the pause after the last failed attempt is still running.
+fn is_pausing(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
+    let failures = status
+        .backup
+        .as_ref()
+        .and_then(|it| it.restore_failures.as_ref());
+    failures.is_some_and(|it| {
+        since(it.last.0, facts.now) < AGAIN << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
+    })
+}
+
+/// Members that can receive the data now, and whether it has arrived. `is_sent`: the mover has reported success.
+fn takers(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
+    let manifest = &subject.wanted.manifest;
+    if manifest.restores_running() {
+        // One member's report proves nothing. If the mover's was lost, the others are asked: for a loaded cluster
+        // the verb succeeds without any effect.
+        let mut takers = subject.serving();
+        takers.retain(|member| !member.restored && subject.is_ready());
+        let is_reported = subject.members().flatten().any(|member| member.restored);
+        let is_unanimous = subject.members().all(|it| it.is_some_and(|it| it.restored));
+        let was_open = !founding_record::was_never_open(subject.snapshot, manifest);
+        return (takers, was_open || is_reported && (is_sent || is_unanimous));
     }
     let mut groups = subject.database().status.iter().flat_map(|it| &it.groups);
     let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
@@ -136,13 +180,16 @@ fn begin(
     mover::not_started(facts, job)
 }
 
-pub(super) fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
+fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
     Choice {
         engine: subject.wanted.manifest.engine.clone(),
         backup: from.backup.clone(),
         time: from.time,
         mask: from.mask.clone(),
+        position: from.position.clone(),
+        max_bytes: preflight::max_backup_bytes(subject),
         volume,
+        ..Choice::default()
     }
 }
 
@@ -154,6 +201,13 @@ fn finish(
     status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> Result<Option<String>, Refusal> {
+    // Some engines load the data only when they bootstrap.
+    let degraded = subject.database().true_condition("Degraded");
+    if let Some(failed) = degraded.filter(|it| it.reason == "FoundingFailed")
+        && !is_pausing(facts, status)
+    {
+        return Err(count_failure(status, facts.now, &failed.message));
+    }
     let is_masked = status
         .backup
         .as_ref()
@@ -166,9 +220,10 @@ fn finish(
     }
     let restored = status.backup.as_ref().and_then(|it| it.restored.as_ref());
     let what = restored.map_or(format!("a backup of {}", from.database), |it| {
+        let point = from.position.clone().unwrap_or(it.time.0.to_string());
         format!(
-            "{} as it was at {}, from backup {}",
-            from.database, it.time.0, it.backup
+            "{} as it was at {point}, from backup {}",
+            from.database, it.backup
         )
     });
     let masked = from
@@ -180,6 +235,7 @@ fn finish(
         subject,
         from,
         what + &masked.unwrap_or_default(),
+        status,
         step,
     )
 }
@@ -190,20 +246,28 @@ fn verify(
     subject: Subject<'_>,
     from: &RestoreFrom,
     what: String,
+    status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> Result<Option<String>, Refusal> {
+    let is_staging = staging::target(subject.database()).is_some();
+    let is_changing = status.groups.iter().any(|it| !it.changes.is_empty());
     let job = format!("verify-{}", subject.wanted.cluster_uid);
     let run = mover::run(facts, &job);
     step.job = run.as_ref().map(|_| job.clone());
     match run {
         Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(VERIFICATION_FAILED, why)),
-        Some(Run::Ended(Outcome::Failed(why), at)) => {
+        Some(Run::Ended(Outcome::Failed(why), at)) if is_staging => {
+            let failure = count_failure(status, at, &why);
+            step.job.take_if(|_| !is_pausing(facts, status));
+            Err(failure)
+        }
+        Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
             step.job.take_if(|_| since(at, facts.now) >= AGAIN);
             Err(refuse("NotVerifiedYet", why))
         }
         Some(Run::Ended(..)) => Ok(Some(format!("{what}; checked"))),
         Some(Run::Running) => Ok(None),
-        _ if !subject.is_ready() => Ok(None),
+        _ if !subject.is_ready() || is_staging && is_changing => Ok(None),
         None if !subject.is_closed() && facts.backups.iter().any(|backup| is_open(backup)) => {
             Ok(None)
         }

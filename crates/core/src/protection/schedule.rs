@@ -17,6 +17,8 @@ const AGAIN: i64 = 300;
 pub(super) const GRACE: i64 = 3600;
 /// Failed backups of a schedule whose objects stay.
 const FAILURES_KEPT: usize = 3;
+/// Minimum seconds between a backup and one that damage triggers. The cause may persist.
+const REPAIR_PAUSE: i64 = 120;
 
 /// The first time of a schedule after `then`, or why there is none.
 pub(super) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, Refusal> {
@@ -67,7 +69,9 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         facts,
         &subject.own(facts),
         &settings.policy.schedule,
-        lacks_base(facts, subject) || has_other_data(facts, subject),
+        lacks_base(facts, subject)
+            || has_other_data(facts, subject)
+            || needs_repair(facts, subject),
         step,
     );
     let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store).is_ok();
@@ -104,6 +108,12 @@ pub(super) fn order(
     if !facts.backups.iter().any(|backup| backup.name_any() == name) {
         step.acts.push(Act::Order(Box::new(backup)));
     }
+}
+
+/// Whether a new backup should replace a damaged one, or start the log again after a gap.
+fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
+    let problem = super::verdict::archive_problem(facts, subject);
+    problem.is_some_and(|it| it.backup_finished <= facts.now.as_second() - REPAIR_PAUSE)
 }
 
 /// Whether a link has replaced the data since the newest backup began.

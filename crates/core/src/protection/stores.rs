@@ -18,6 +18,8 @@ pub struct Offers<'a> {
     pub stores: &'a [Shared<BackupStore>],
     /// The namespace.
     pub namespace: &'a str,
+    /// Its UID, which identifies the owner of backups.
+    pub uid: &'a str,
     /// Its labels.
     pub labels: &'a BTreeMap<String, String>,
 }
@@ -58,8 +60,7 @@ impl<'a> Offers<'a> {
             .database
             .split_once('/')
             .unwrap_or((own, &from.database));
-        let mut copies = store.spec.copies.iter();
-        if namespace != own && !copies.any(|it| it.from == namespace && it.to == own) {
+        if namespace != own && !self.may_copy(store, namespace) {
             let store = &from.store;
             let message = format!(
                 "spec.restoreFrom.database: backups of namespace {namespace} are not for {own}. An administrator \
@@ -68,6 +69,15 @@ impl<'a> Offers<'a> {
             return Err(refuse("CopyNotAllowed", message));
         }
         Ok((store, format!("{namespace}/{name}")))
+    }
+
+    /// Whether the store lets this namespace restore all backups stored under the namespace name `from`.
+    pub(super) fn may_copy(self, store: &BackupStore, from: &str) -> bool {
+        store.spec.copies.iter().any(|it| {
+            it.from == from
+                && it.to == self.namespace
+                && it.to_uid.as_ref().is_none_or(|uid| uid == self.uid)
+        })
     }
 
     /// Fails unless the namespace may make volume snapshots of this class.

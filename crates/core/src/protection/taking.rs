@@ -16,10 +16,12 @@ use super::{Act, Facts, SOON, Step, Subject, is_open, leads, made, say, since, v
 use crate::conditions::Conditions as _;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
-use crate::{names, pods, stopping};
+use crate::{names, pods, staging, stopping};
 
 /// Seconds that a backup waits for members, or for its mover to run.
 const PATIENCE: i64 = 3600;
+/// Seconds after which a running backup no longer keeps other namespaces from their first slot.
+const SLOT_SECONDS: i64 = 3600;
 
 /// Fails the open backups of a Database that is not there. One that is applied with them may come a moment later.
 pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
@@ -92,7 +94,9 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             status.taken = Some(*taken);
             State::Complete(message)
         }
-        Some(Run::Ended(Outcome::Failed(why), _)) => State::Failed(refuse("BackupFailed", why)),
+        Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), _)) => {
+            State::Failed(refuse("BackupFailed", why))
+        }
         Some(Run::Ended(
             Outcome::Restored(_) | Outcome::Done | Outcome::Verified | Outcome::Damaged(_),
             _,
@@ -203,7 +207,7 @@ fn begin(
         );
         let task = Task::Backup(
             cluster,
-            Box::new(order(facts, subject, backup, method, &store.name_any())),
+            Box::new(order(facts, subject, backup, method, store)),
         );
         mover::want(
             facts,
@@ -245,13 +249,16 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
     });
     let is_own =
         |pod: &Pod| names::moved(&pod.name_any()).is_some_and(|it| it.0 == facts.offers.namespace);
-    let (all, own) = (
-        writing.clone().count(),
-        writing.filter(|pod| is_own(pod)).count(),
-    );
-    // One place is left for other namespaces.
-    let most = store.spec.at_once as usize;
-    all >= most || own >= (most - 1).max(1)
+    let slots = store.spec.at_once as usize;
+    if writing.clone().any(|pod| is_own(pod)) {
+        // The other half is reserved for namespaces with no running backup.
+        return writing.count() >= slots / 2;
+    }
+    let is_recent = |pod: &Pod| {
+        pod.creation_timestamp()
+            .is_none_or(|it| since(it.0, facts.now) < SLOT_SECONDS)
+    };
+    writing.filter(|pod| is_recent(pod)).count() >= slots
 }
 
 fn order(
@@ -259,7 +266,7 @@ fn order(
     subject: Subject<'_>,
     backup: &Backup,
     method: &Method,
-    store: &str,
+    store: &BackupStore,
 ) -> Order {
     let (database, manifest) = (subject.database(), &subject.wanted.manifest);
     // Nothing goes while a backup is being tried, or while the last one that was may be junk.
@@ -268,9 +275,9 @@ fn order(
         settings.policy.verify.is_some()
             && (facts.trial.is_some() || last.is_some_and(|it| it.status == "False"))
     };
-    let settings = subject
-        .settings
-        .filter(|it| it.store == store && !is_doubted(it));
+    let settings = subject.settings.filter(|it| {
+        it.store == store.name_any() && !is_doubted(it) && !staging::is_announced(database)
+    });
     let groups = database.status.as_ref().map(|status| &status.groups);
     Order {
         id: backup.uid().unwrap_or_default(),
@@ -280,6 +287,17 @@ fn order(
         version: subject.version(),
         method: method.clone(),
         about: json!({"spec": database.spec, "manifest": manifest, "groups": groups}),
+        minimum_retention_days: store.spec.minimum_retention_days.unwrap_or(0),
+        namespace_uid: Some(facts.offers.uid.to_owned()),
+        is_restored: database
+            .status
+            .as_ref()
+            .and_then(|it| it.backup.as_ref())
+            .is_some_and(|it| it.restored.is_some()),
+        segment_names: manifest
+            .backup
+            .as_ref()
+            .and_then(|it| it.segment_names.clone()),
         keep: settings.map(|settings| settings.policy.keep.unwrap_or(Keep::USUAL)),
     }
 }
@@ -305,7 +323,7 @@ fn summary(taken: &Taken, warning: Option<String>) -> String {
     };
     let (all, new) = (size(taken.bytes), size(taken.stored_bytes));
     let seconds = since(taken.started.0, taken.finished.0);
-    let warning = warning.map(|why| format!("; old backups stay: {why}"));
+    let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
         "{all} in {seconds} s, {new} more in the store{}",
         warning.unwrap_or_default()

@@ -3,18 +3,19 @@
 
 use backlot_api::protection::BackupSettings;
 use backlot_api::{DatabaseStatus, labels};
-use backlot_standard::backup::LogState;
+use backlot_standard::backup::{ArchiveProblem, ArchiveReport, LogState};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::verifying::{self, VERIFIED};
 use super::{
-    Facts, PROTECTED, Subject, conditions_of, find, made, schedule, since, snapshots, taken, taking,
+    Facts, PROTECTED, Subject, conditions_of, find, made, preflight, schedule, since, snapshots,
+    taken, taking,
 };
-use crate::names;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
+use crate::{final_archive, names};
 
 pub(super) fn tell(
     [facts, of_snapshots]: [&Facts<'_>; 2],
@@ -36,17 +37,16 @@ pub(super) fn tell(
     let told = status.backup.get_or_insert_default();
     told.last_backup = ends().max();
     told.last_volume_snapshot = snapshots::last(of_snapshots, subject);
-    told.recoverable_from = ends().min();
+    told.recoverable_from = log_start(facts, subject).or(ends().min());
     told.last_verified_restore = verified.max().max(told.last_verified_restore.take());
     let has_log = own
         .iter()
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
+    let before_gap = archive_problem(facts, subject).and_then(|it| time(it.recoverable_to?));
     told.recoverable_to = match log.filter(|_| has_log) {
+        _ if before_gap.is_some() => before_gap,
         Some(LogState::Current) => None,
-        Some(LogState::Behind(until)) => Timestamp::from_second(until)
-            .ok()
-            .map(Time)
-            .max(ends().max()),
+        Some(LogState::Behind(until)) => time(until).max(ends().max()),
         Some(LogState::New) | None => ends().max(),
     };
     let verified = told.last_verified_restore.clone();
@@ -60,11 +60,14 @@ pub(super) fn tell(
         archive(facts, subject, settings).map(str::to_owned),
         trials_of(facts, subject, settings, verified),
         snapshots::verdict(of_snapshots, subject).map(|()| String::new()),
+        preflight::is_restorable(facts, subject).map(|()| String::new()),
     ];
     // What has an alert of its own is not hidden by a backup that failed for the same cause.
     let is_behind = matches!(log, Some(LogState::Behind(_)));
-    let is_grave =
-        |it: &Refusal| it.reason == "VerificationFailed" || it.reason == "LogBehind" && is_behind;
+    let is_grave = |it: &Refusal| {
+        ["VerificationFailed", "ArchiveDamaged"].contains(&it.reason)
+            || it.reason == "LogBehind" && is_behind
+    };
     parts.sort_by_key(|part| !part.as_ref().is_err_and(is_grave));
     let judged: Result<String, _> = parts.into_iter().collect();
     match &judged {
@@ -75,8 +78,86 @@ pub(super) fn tell(
     }
 }
 
+/// Updates the status of a stopped Database, whose members no longer report on the log.
+pub(super) fn tell_stopped(subject: Subject<'_>, status: &mut DatabaseStatus) {
+    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    let Some(stop) = status.stop.clone().filter(|_| has_log) else {
+        return;
+    };
+    if stop.log_archived {
+        status
+            .backup
+            .get_or_insert_default()
+            .recoverable_to
+            .get_or_insert(stop.requested_at);
+    } else {
+        subject.say(
+            status,
+            (
+                PROTECTED,
+                false,
+                final_archive::NOT_ARCHIVED,
+                final_archive::NOT_ARCHIVED_MESSAGE,
+            ),
+        );
+    }
+}
+
+fn time(unix_seconds: i64) -> Option<Time> {
+    Timestamp::from_second(unix_seconds).ok().map(Time)
+}
+
+/// The archiver's latest report, preferably from the leader: every successful round reaches it.
+fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
+    let reporting = subject
+        .members()
+        .flatten()
+        .filter(|it| it.archive.is_some() && subject.archives());
+    reporting
+        .max_by_key(|it| super::leads(it))?
+        .archive
+        .as_ref()
+}
+
+/// When each backup with a log finished.
+fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
+    let backups = subject.own(facts).into_iter().filter_map(|it| taken(it));
+    backups
+        .filter(|it| it.log_from.is_some())
+        .map(|it| it.finished.clone())
+        .collect()
+}
+
+/// The earliest time from which the log is continuous.
+fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
+    let oldest = log_bases(facts, subject)
+        .into_iter()
+        .min()
+        .filter(|_| subject.archives());
+    let checked = archive_report(subject).and_then(|report| {
+        if report.problem.is_some() && archive_problem(facts, subject).is_none() {
+            // A backup has followed the gap, and the archiver has not seen it yet.
+            return log_bases(facts, subject).into_iter().max();
+        }
+        time(report.recoverable_from?)
+    });
+    oldest.max(checked)
+}
+
+/// Damage that the archiver found, unless a later backup has resolved it.
+pub(super) fn archive_problem<'a>(
+    facts: &Facts<'_>,
+    subject: Subject<'a>,
+) -> Option<&'a ArchiveProblem> {
+    let newest = log_bases(facts, subject).into_iter().max();
+    archive_report(subject)?
+        .problem
+        .as_ref()
+        .filter(|it| newest <= time(it.backup_finished))
+}
+
 /// How far the store has the log, by the middle one of the members' words: one may be new, or lie.
-fn log(subject: Subject<'_>) -> Option<LogState> {
+pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
     let mut states: Vec<_> = subject
         .members()
         .filter_map(|member| Some(member?.log?.state))
@@ -98,7 +179,17 @@ fn backups(
     settings: &BackupSettings,
 ) -> Result<String, Refusal> {
     taking::method(subject)?;
-    facts.offers.store(&settings.store)?;
+    let store = facts.offers.store(&settings.store)?;
+    let probe = store
+        .status
+        .as_ref()
+        .and_then(|it| find(&it.conditions, "Ready"));
+    if let Some(failed) = probe.filter(|it| it.reason == "StoreFailed") {
+        return Err(refuse(
+            "StoreFailed",
+            format!("BackupStore {}: {}", settings.store, failed.message),
+        ));
+    }
     let own = subject.own(facts);
     let newest = own
         .iter()
@@ -167,6 +258,10 @@ fn archive(
             .as_ref()
             .map_or(Ok(""), |_| Err(refuse("LogUnsupported", message)));
     }
+    if let Some(problem) = archive_problem(facts, subject) {
+        let message = format!("{}. A new backup is taken automatically", problem.message);
+        return Err(refuse("ArchiveDamaged", message));
+    }
     let pod = names::archiver(facts.offers.namespace, &settings.store);
     let hint = format!(
         "kubectl logs -n {} {pod}",
@@ -187,7 +282,7 @@ fn archive(
         Some(LogState::Behind(until)) => {
             let until = Timestamp::from_second(until).unwrap_or_default();
             let message = format!(
-                "the log since {until} is in no store, and fills the members' volumes: {hint}"
+                "the log since {until} is in no store, and is discarded if the members' volumes fill up: {hint}"
             );
             Err(refuse("LogBehind", message))
         }

@@ -1,10 +1,12 @@
-//! Trials: the newest backup is restored into a Database of its own, which checks its data and is thrown away.
+//! Trials: the newest backup and its log are restored into a Database of its own, which checks its data and is thrown away.
 //!
 //! Invariant: only a Database that names this one as its owner is ever deleted.
 
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
 use backlot_api::protection::{BackupSettings, Interval, RestoreFrom};
 use backlot_api::{Backup, Database, DatabaseSpec, labels};
+use backlot_standard::backup::LogState;
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource as _, ResourceExt as _};
 
@@ -84,10 +86,26 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .map(|it| &it.last_transition_time)
         .max(status.and_then(|it| it.last_verified_restore.as_ref()));
     let has_failed = last.is_some_and(|last| last.status == "False");
-    if has_failed || time.is_none_or(|time| since(time.0, facts.now) >= seconds(interval)) {
-        step.acts
-            .push(Act::Try(Box::new(trial(subject, settings, newest))));
+    if !has_failed && time.is_some_and(|time| since(time.0, facts.now) < seconds(interval)) {
+        return;
     }
+    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    // Protected already reports a log that is not ready for replay.
+    let is_log_ready = super::verdict::log(subject) == Some(LogState::Current)
+        && super::verdict::archive_problem(facts, subject).is_none()
+        && !super::schedule::lacks_base(facts, subject);
+    if has_log && !is_log_ready {
+        return;
+    }
+    let now = Timestamp::from_second(facts.now.as_second()).unwrap_or(facts.now);
+    let base = taken(newest).filter(|it| has_log && it.log_from.is_some());
+    let replay_until = base.map(|it| it.finished.0.max(now));
+    step.acts.push(Act::Try(Box::new(trial(
+        subject,
+        settings,
+        newest,
+        replay_until,
+    ))));
 }
 
 /// What a trial has shown, once it has.
@@ -122,7 +140,12 @@ fn judge(facts: &Facts<'_>, backup: &Backup, trial: &Database) -> Option<Act> {
 }
 
 /// The same Database with as few members as can hold its data.
-fn trial(subject: Subject<'_>, settings: &BackupSettings, backup: &Backup) -> Database {
+fn trial(
+    subject: Subject<'_>,
+    settings: &BackupSettings,
+    backup: &Backup,
+    replay_until: Option<Timestamp>,
+) -> Database {
     let (database, wanted) = (subject.database(), subject.wanted);
     let accepted = database
         .status
@@ -150,6 +173,7 @@ fn trial(subject: Subject<'_>, settings: &BackupSettings, backup: &Backup) -> Da
             store: settings.store.clone(),
             database: wanted.name.clone(),
             backup: taken(backup).map(|taken| taken.snapshot.clone()),
+            time: replay_until,
             ..RestoreFrom::default()
         }),
         ..source.clone()

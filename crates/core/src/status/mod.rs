@@ -3,6 +3,7 @@
 mod members;
 mod verdict;
 mod version;
+mod warnings;
 
 use backlot_api::database::{
     BindingReference, DatabaseStatus, GroupStatus, LastLeader, MemberRecord, Revision,
@@ -26,7 +27,7 @@ use crate::snapshot::{Snapshot, belongs_to};
 use crate::stopping::{STOPPED, STOPPING};
 use crate::validate::{Refusal, Validation};
 use crate::wanted::Wanted;
-use crate::{aside, exposure, names, origin, routes, tls, volumes};
+use crate::{adoption, aside, credentials, exposure, names, origin, routes, tls, volumes};
 use members::Members;
 pub(crate) use verdict::verdict;
 use verdict::{Course, Verdict};
@@ -39,13 +40,9 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     if snapshot.database.metadata.deletion_timestamp.is_some() {
         return stopping(previous, "Deleting", plan, generation, now);
     }
-    if let Some(restore) = aside::due(&snapshot.database) {
-        let mut status = stopping(previous, "Restoring", plan, generation, now);
-        if aside::is_done(snapshot, restore) {
-            status.cluster_uid = Some(restore.cluster_uid.clone());
-            (status.groups, status.members, status.rotation) = (vec![], 0, None);
-        }
-        return status;
+    if let Some(restore) = origin::pending_switch(&snapshot.database) {
+        let status = stopping(previous, "Restoring", plan, generation, now);
+        return aside::status(snapshot, restore, status);
     }
     let before = previous.conditions.clone();
     let (mut status, mut verdicts) = match &validation.followed {
@@ -79,6 +76,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status.plan.clone_from(&plan.held);
     status.last_approved = validation.approved.clone().or(status.last_approved);
     note_leader(&mut status, now);
+    status.warnings = warnings::collect(snapshot);
     status.observed_generation = generation;
     status.summary = status.summary.as_deref().map(truncate);
     status.conditions = conditions(&before, verdicts, generation, now);
@@ -217,6 +215,7 @@ fn stopped(
     ];
     let status = DatabaseStatus {
         summary: Some(format!("{reason}: {message}")),
+        stop: Some(crate::final_archive::status(snapshot)),
         ..planned(snapshot, wanted, plan, unobserved(previous))
     };
     (status, verdicts)
@@ -236,6 +235,7 @@ fn planned(
         version: runs.map(|revision| revision.version.clone()),
         footprint: Some(footprint(snapshot, wanted, plan, previous.footprint)),
         class_version: Some(wanted.class_version.clone()),
+        stop: None,
         image: runs.map(|revision| revision.image.clone()),
         // What `spec.members` scales, and the pods by which it may be scaled.
         members: joined_members(plan, bound),
@@ -247,6 +247,8 @@ fn planned(
             name: names::binding_secret(&wanted.name),
         }),
         link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
+        secret_serial: credentials::highest_serial(snapshot),
+        requests: adoption::requests(snapshot, wanted),
         groups: dated(&plan.groups, snapshot.now),
         rotation: plan.rotation.clone().or(previous.rotation.clone()),
         tls: plan

@@ -168,8 +168,10 @@ impl Member {
             },
             restored: false,
             log: None,
+            archive: None,
             link: None,
             nearly_full: BTreeMap::new(),
+            warnings: vec![],
             full_at_bytes: BTreeMap::new(),
             blocked: None,
             operations: self.operations.clone(),
@@ -319,11 +321,12 @@ impl Seen {
             }
             if member.pod != "absent" {
                 let is_ending = member.pod == "terminating";
-                let more = if is_ending {
+                let mut more = if is_ending {
                     json!({"deletionTimestamp": "2026-01-01T00:00:00Z"})
                 } else {
                     json!({})
                 };
+                more["ownerReferences"] = json!([{"kind": "Database", "name": NAME}]);
                 let phase = if member.pod == "failed" {
                     "Failed"
                 } else {
@@ -362,7 +365,7 @@ impl Seen {
             })));
             let volume = json!({
                 "metadata": {"name": name, "uid": format!("uid-{name}"), "resourceVersion": "1",
-                    "labels": {labels::CLUSTER_UID: self.cluster_uid}},
+                    "labels": {labels::CLUSTER_UID: self.cluster_uid, labels::DATABASE: NAME}},
                 "spec": {
                     "persistentVolumeReclaimPolicy": "Retain",
                     "claimRef": {"uid": format!("uid-{claim}")},
@@ -410,7 +413,7 @@ impl Seen {
                 json!(format!("uid-{:?}-{}", object.kind, object.name).to_lowercase());
             body
         };
-        snapshot.objects.services = build::services(&wanted, true)
+        snapshot.objects.services = build::services(&wanted, true, false)
             .iter()
             .map(|object| from(of(object)))
             .collect();

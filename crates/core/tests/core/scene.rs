@@ -7,9 +7,10 @@ use backlot_api::{Backup, BackupStore, Database, Operation, Shared, VolumeSnapsh
 use backlot_core::protection::mover::{Mover, Work};
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts};
-use backlot_core::snapshot::{Observed, Snapshot};
+use backlot_core::snapshot::{Counterpart, Observed, Snapshot};
+use backlot_core::staging;
 use backlot_core::validate;
-use backlot_standard::backup::LogStatus;
+use backlot_standard::backup::{ArchiveReport, LogStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
@@ -32,6 +33,10 @@ pub struct Scene {
     pub mover: Option<(Mover, Pod)>,
     pub trial: Option<Database>,
     pub log: Option<LogStatus>,
+    pub archive: Option<ArchiveReport>,
+    pub other_movers: Vec<Shared<Pod>>,
+    /// A member that reports a restored backup, whatever the others do.
+    pub restored_member: Option<&'static str>,
 }
 
 impl Scene {
@@ -61,15 +66,29 @@ impl Scene {
             mover: None,
             trial: None,
             log: None,
+            archive: None,
+            other_movers: vec![],
+            restored_member: None,
         }
     }
 
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = self.world.snapshot();
         snapshot.now = self.now;
+        let staged = self
+            .trial
+            .clone()
+            .filter(|it| staging::is_pair(it, &snapshot.database));
+        snapshot.objects.counterpart = staged.map(|it| Counterpart {
+            database: it.into(),
+            secret: snapshot.objects.secret.clone(),
+            claims: snapshot.objects.claims.clone(),
+        });
         for agent in snapshot.agents.values_mut() {
             if let Observed::Known(status) = agent {
                 status.log = self.log;
+                status.archive.clone_from(&self.archive);
+                status.restored |= self.restored_member == Some(&status.member);
             }
         }
         snapshot
@@ -80,6 +99,7 @@ impl Scene {
         Offers {
             stores: &self.stores,
             namespace: "default",
+            uid: "namespace-1",
             labels: &LABELS,
         }
     }
@@ -96,8 +116,11 @@ impl Scene {
             snapshots_in_use: &self.in_use,
             operations: &self.operations,
             mover: self.mover.as_ref().map(|it| &it.1),
-            movers: &[],
-            trial: self.trial.as_ref(),
+            movers: &self.other_movers,
+            trial: self
+                .trial
+                .as_ref()
+                .filter(|it| staging::target(it).is_none()),
             trouble: None,
         };
         protection::step(&facts).acts
@@ -131,6 +154,7 @@ impl Scene {
                 Some(Act::Drop(backup)) => self.backups.retain(|it| *it != backup),
                 Some(Act::Try(mut trial)) => {
                     trial.metadata.creation_timestamp = Some(self.now.into());
+                    trial.metadata.uid = Some("trial".into());
                     self.trial = Some(*trial);
                 }
                 Some(Act::Discard(_)) => self.trial = None,

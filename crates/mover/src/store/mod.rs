@@ -6,6 +6,7 @@
 mod clouds;
 mod federation;
 mod http;
+mod quota;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +22,12 @@ use object_store::{ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::Handle;
 
 pub use clouds::credential;
+pub use quota::Quota;
+
+/// The store rejected a write, possibly because it is full.
+#[derive(Debug, thiserror::Error)]
+#[error("the store cannot be written")]
+pub(crate) struct WriteFailed;
 
 /// Where probes write; no namespace has this name.
 const PROBES: &str = "_probes";
@@ -31,6 +38,8 @@ pub struct Store {
     runtime: Handle,
     objects: Arc<dyn ObjectStore>,
     prefix: Path,
+    /// A quota, and the prefix whose objects count against it.
+    quota: Option<(Arc<Quota>, Path)>,
 }
 
 impl Store {
@@ -40,6 +49,7 @@ impl Store {
             runtime: runtime.clone(),
             objects,
             prefix: Path::default(),
+            quota: None,
         }
     }
 
@@ -67,6 +77,13 @@ impl Store {
             prefix: self.at(path),
             ..self.clone()
         }
+    }
+
+    /// Limits the size of a namespace's directory.
+    #[must_use]
+    pub fn with_quota(mut self, namespace: &str, quota: Option<Arc<Quota>>) -> Self {
+        self.quota = quota.map(|quota| (quota, self.at(namespace)));
+        self
     }
 
     fn at(&self, name: &str) -> Path {
@@ -132,24 +149,49 @@ impl Store {
             .context("the store cannot be read")
     }
 
+    /// Reads an object; `None` if the store reports that it does not exist.
+    pub fn read_if_exists(&self, name: &str) -> Result<Option<Bytes>> {
+        match self.read(name, None) {
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(object_store::Error::NotFound { .. })
+                ) =>
+            {
+                Ok(None)
+            }
+            content => content.map(Some),
+        }
+    }
+
+    /// Writes an object unless it exceeds the quota.
+    pub fn write_within_quota(&self, name: &str, pieces: Vec<Bytes>) -> Result<()> {
+        if let Some((quota, prefix)) = self.quota.clone() {
+            let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+            let namespace = Self {
+                prefix,
+                ..self.clone()
+            };
+            quota.reserve(&namespace, bytes).context(WriteFailed)?;
+        }
+        self.write(name, pieces)
+    }
+
     /// Writes an object.
     pub fn write(&self, name: &str, pieces: Vec<Bytes>) -> Result<()> {
         let path = self.at(name);
         let put = self.objects.put(&path, pieces.into_iter().collect());
-        self.runtime
-            .block_on(put)
-            .map(drop)
-            .context("the store cannot be written")
+        self.runtime.block_on(put).map(drop).context(WriteFailed)
     }
 
-    /// Fails unless an object can be written, read and listed, within half a minute.
-    pub fn probe(&self) -> Result<()> {
+    /// Fails unless an object of this size can be written, read and listed, within half a minute.
+    pub fn probe(&self, bytes: usize) -> Result<()> {
         let (store, (tell, told)) = (self.clone(), std::sync::mpsc::channel());
         std::thread::spawn(move || {
             // Of its own: a store that locks its objects takes none twice.
             let name = format!("{}", jiff::Timestamp::now().as_millisecond());
             let probes = store.below(PROBES);
-            let tried = probes.write(&name, vec![PROBES.into()]);
+            let tried = probes.write(&name, vec![vec![1; bytes].into()]);
             let tried = tried.and_then(|()| probes.read(&name, None));
             // As logs are listed.
             let tried = tried.and_then(|_| probes.list_after(&name[..8]));

@@ -80,7 +80,7 @@ fn what_cannot_be_restored_is_said() {
     packs
         .write(&pack, vec![damage(packs.read(&pack, None).unwrap())])
         .unwrap();
-    assert!(world.restore(json!({})).is_err());
+    assert!(why(&world, json!({})).contains(&format!("{pack} is damaged")));
     world.password = "another".into();
     assert!(why(&world, json!({})).contains("password"));
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::world::{Fault, World};
 
-fn led() -> World {
+pub fn led() -> World {
     let world = World::new();
     world.hold(b"base");
     world.members[1].held().leads = true;
@@ -17,7 +17,7 @@ fn led() -> World {
 }
 
 /// All members spool a segment.
-fn write(world: &World, name: &str) {
+pub fn write(world: &World, name: &str) {
     for member in &world.members {
         let mut held = member.held();
         held.spool.insert(name.into(), name.into());
@@ -25,12 +25,12 @@ fn write(world: &World, name: &str) {
     }
 }
 
-fn round(world: &World, last: Option<&Mark>) -> Result<Mark> {
+pub fn round(world: &World, last: Option<&Mark>) -> Result<Mark> {
     world.pause(Duration::from_mins(1));
     archive::round(&world.site(&world.cluster())?, last, || world.now())
 }
 
-fn log(world: &World) -> Log {
+pub fn log(world: &World) -> Log {
     Log::of(&world.site(&world.cluster()).unwrap(), &world.uid).unwrap()
 }
 
@@ -51,7 +51,9 @@ fn a_moment_is_restored_from_the_backup_before_it_and_the_log_up_to_it() {
     write(&world, "03");
     round(&world, None).unwrap();
     let moment = world.now() + Duration::from_secs(30);
-    let early = world.restore(json!({"time": moment})).unwrap_err();
+    let early = world
+        .restore(json!({"time": moment + Duration::from_hours(1)}))
+        .unwrap_err();
     assert!(format!("{early:#}").contains("not until"), "{early:#}");
     write(&world, "04");
     round(&world, None).unwrap();
@@ -150,7 +152,11 @@ fn a_log_outlives_its_backup_by_one_and_nobody_forges_a_mark() {
         .store
         .write(&forged, vec![vec![0; 40].into()])
         .unwrap();
-    assert!(world.restore(json!({})).is_err());
+    assert!(
+        world
+            .refusal(json!({}))
+            .contains("the newest mark of the log is damaged")
+    );
 }
 
 #[test]

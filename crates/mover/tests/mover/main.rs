@@ -2,7 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "test support")]
 
 mod backups;
+mod damage;
+mod gaps;
 mod logs;
 mod real_stores;
 mod sets;
+mod tenants;
 mod world;

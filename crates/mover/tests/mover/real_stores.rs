@@ -26,6 +26,13 @@ fn restic_checks_and_restores_a_repository_without_us() {
         world.hold(&data);
         world.back_up(name, 1).unwrap();
     }
+    // Restic must also accept a repository that a backup has repaired.
+    for directory in ["data", "index", "snapshots"] {
+        for path in crate::damage::files(&world, directory) {
+            crate::damage::corrupt(&world.store, &path);
+        }
+    }
+    world.back_up("repair", 2).unwrap();
     let restic = |arguments: &str| {
         let mut restic = Command::new("restic");
         restic
@@ -332,7 +339,7 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
         &directory,
         &[("token", "who-i-am")],
     );
-    store.probe().unwrap();
+    store.probe(8).unwrap();
     let seen = seen.lock().unwrap();
     assert_eq!(seen.matches("POST /v1/token").count(), 1);
     for part in [

@@ -119,10 +119,10 @@ fn a_volume_gets_the_log_from_where_its_image_says() {
 #[test]
 fn a_probe_passes_a_store_that_locks_and_not_one_that_is_full() {
     let world = World::new();
-    world.store.probe().unwrap();
+    world.store.probe(8).unwrap();
     assert_eq!(world.store.list().unwrap(), []);
     world.faulty.set(Fault::Locks);
-    world.store.probe().unwrap();
+    world.store.probe(8).unwrap();
     world.faulty.set(Fault::FullAt(0));
-    assert!(world.store.probe().is_err());
+    assert!(world.store.probe(8).is_err());
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::Taken;
 use backlot_api::job::{Choice, Cluster, Order, Outcome};
-use backlot_api::protection::Keep;
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
 use backlot_mover::{Site, Surroundings};
+use backlot_standard::backup::ArchiveReport;
 use backlot_standard::verb::Verb;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -151,6 +151,10 @@ impl Member for Fake {
     fn release(&self, name: &str) -> Result<()> {
         self.reach()?.spool.remove(name);
         Ok(())
+    }
+
+    fn report(&self, _: &ArchiveReport) -> Result<()> {
+        self.reach().map(drop)
     }
 
     fn confirm(&self, until: i64) -> Result<()> {
@@ -301,6 +305,8 @@ pub struct World {
     pub uid: String,
     pub scope: &'static str,
     pub password: String,
+    /// Optional fields of each order.
+    pub options: Value,
     clock: AtomicI64,
 }
 
@@ -318,6 +324,7 @@ impl World {
             uid: "uid-1".into(),
             scope: "cluster",
             password: PASSWORD.into(),
+            options: json!({}),
             clock: 1_800_000_000.into(),
             runtime,
             faulty,
@@ -327,10 +334,12 @@ impl World {
     pub fn cluster(&self) -> Cluster {
         let (uid, name, repository) = (self.uid.clone(), "orders".into(), "shop/orders".into());
         Cluster {
+            namespace: "shop".into(),
             uid,
             name,
             repository,
             members: vec![],
+            is_stopping: false,
         }
     }
 
@@ -342,22 +351,16 @@ impl World {
 
     /// A scheduled backup of this name, after which the `last` newest stay.
     pub fn order(&self, name: &str, last: u32) -> Outcome {
-        let order = Order {
-            id: format!("{}-{name}", self.uid),
-            name: name.into(),
-            is_scheduled: true,
-            engine: "acme".into(),
-            version: "1".into(),
-            method: serde_json::from_value(
-                json!({"name": "all", "consistency": "exact", "scope": self.scope}),
-            )
-            .unwrap(),
-            about: json!({"spec": {"class": "acme"}}),
-            keep: Some(Keep {
-                last,
-                ..Keep::default()
-            }),
-        };
+        let mut order = json!({
+            "id": format!("{}-{name}", self.uid), "name": name, "isScheduled": true, "engine": "acme", "version": "1",
+            "method": {"name": "all", "consistency": "exact", "scope": self.scope},
+            "about": {"spec": {"class": "acme"}}, "keep": {"last": last},
+        });
+        order
+            .as_object_mut()
+            .unwrap()
+            .extend(self.options.as_object().unwrap().clone());
+        let order: Order = serde_json::from_value(order).unwrap();
         let outcome = backlot_mover::back_up(&self.cluster(), &order, self);
         self.pause(Duration::from_secs(2));
         outcome
@@ -390,6 +393,11 @@ impl World {
             "{outcome:?}"
         );
         whole.with_context(|| format!("{outcome:?}"))
+    }
+
+    /// Why a restore fails.
+    pub fn refusal(&self, choice: Value) -> String {
+        self.restore(choice).map(drop).unwrap_err().to_string()
     }
 
     pub fn data_of(&self, backup: &str) -> Result<Vec<u8>> {

@@ -332,6 +332,16 @@ impl Manifest {
         if backup.volume_snapshots && !is_whole {
             errors.add("backup.volumeSnapshots", "needs one leader and one volume");
         }
+        if backup
+            .segment_names
+            .as_ref()
+            .is_some_and(|it| !it.is_valid())
+        {
+            errors.add(
+                "backup.segmentNames",
+                "must be segment names with 1 to 16 `#` and at most 16 `@`",
+            );
+        }
         // The agent removes it, with all that is inside.
         let is_own = |path: &&String| {
             let mut volumes = self.volumes.iter();

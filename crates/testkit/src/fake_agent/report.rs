@@ -144,7 +144,9 @@ impl State {
             link: link(agent),
             restored: false,
             log: None,
+            archive: None,
             nearly_full: BTreeMap::new(),
+            warnings: vec![],
             full_at_bytes: BTreeMap::new(),
             blocked: agent.blocked.clone(),
             operations: open

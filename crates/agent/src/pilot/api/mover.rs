@@ -263,6 +263,13 @@ async fn log(pilot: &Pilot, rest: &str, request: Request<Incoming>) -> io::Resul
             Ok(stored_until) => spool::confirm(pilot, directory, stored_until).await?,
             Err(response) => return Ok(response),
         },
+        (Method::POST, None) if rest.is_empty() => match body(request).await {
+            Ok(report) => pilot.update(|state| {
+                state.archive = Some(report);
+                state.archive_reports += 1;
+            }),
+            Err(response) => return Ok(response),
+        },
         (Method::GET, Some(file)) => {
             let file = tokio::fs::File::open(file).await?;
             // By it a mover notices a read that failed half-way.

@@ -1,9 +1,10 @@
 //! What the pilot knows. One place, changed only through [`crate::pilot::Pilot::update`], which wakes
 //! everybody who decides on it.
 
+mod hangs;
 mod link;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use backlot_election::{Input, MemberId, Order as ElectionOrder, Register};
@@ -27,8 +28,10 @@ use backlot_standard::view::GroupView;
 use serde::{Deserialize, Serialize};
 
 use crate::pilot::image::Image;
+use crate::pilot::verb::warnings::Warnings;
 use crate::pilot::view::Held;
 use crate::protocol::Running;
+pub use hangs::Symptom;
 pub use link::{LinkAnswer, LinkQuestion, LinkState, SEEDED};
 
 /// Reason shown while the engine does not come up.
@@ -72,8 +75,16 @@ pub struct State {
     pub register: Option<Register>,
     /// How full the volumes are, by name.
     pub usage: BTreeMap<String, Usage>,
+    /// Volumes whose write probe is overdue, by name.
+    pub stalled_volumes: BTreeSet<String>,
+    /// A pending request to lead without an election, in a term after this one.
+    pub force_after_term: Option<u64>,
     /// Memory that the container was given since it began, as far as the view wants it; 0 = none.
     pub raised_memory: u64,
+    /// The archiver's latest report.
+    pub archive: Option<backlot_standard::backup::ArchiveReport>,
+    /// Number of reports received.
+    pub archive_reports: u64,
     /// The spool, while there is one.
     pub log: Option<LogStatus>,
     /// Whether others still take this member for their leader.
@@ -128,6 +139,8 @@ pub struct State {
     pub pause_until: Option<Instant>,
     /// Failed steps in a row.
     pub failures: u32,
+    /// Warnings from the image's verbs.
+    pub warnings: Warnings,
     /// Counters for the metrics.
     pub counters: Counters,
 }
@@ -153,6 +166,10 @@ impl<T> Answer<T> {
 
 /// The engine's process as the pilot sees it.
 #[derive(Debug, Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, not states"
+)]
 pub struct Engine {
     /// The process, when there is one.
     pub running: Option<Running>,
@@ -170,10 +187,14 @@ pub struct Engine {
     pub hung_polls: u32,
     /// Since when they say so.
     pub hung_since: Option<Instant>,
+    /// What all recent polls have found, and since when.
+    pub symptom: Option<(Symptom, Instant)>,
     /// Polls in a row without an answer.
     pub silent_polls: u32,
     /// Polls in a row in which a follower was not ready.
     pub unready_polls: u32,
+    /// A handover waits for this member's position, so the next poll skips `health`.
+    pub position_wanted: bool,
     /// Unplanned ends in a row.
     pub crashes: u32,
     /// Starts in this run of the container.
@@ -352,6 +373,7 @@ impl State {
         };
         Some(ElectionStatus {
             term: register.term,
+            lease_milliseconds: Some(register.lease),
             leader: name(register.leader)?,
             voters: register.voters.iter().filter_map(name).collect(),
         })

@@ -116,6 +116,9 @@ fn started_since(pilot: &Pilot, state: &State, id: &str) -> bool {
 }
 
 async fn take(pilot: &Rc<Pilot>, step: Step) -> Wait {
+    if works_on_volume(&step) && !pilot.state.borrow().stalled_volumes.is_empty() {
+        return Wait::News;
+    }
     if works_on_volume(&step) && is_volume_in_use(pilot).await {
         return Wait::For(VOLUME);
     }
@@ -133,6 +136,7 @@ async fn take(pilot: &Rc<Pilot>, step: Step) -> Wait {
                 &[],
             );
             let _ = tokio::time::timeout(RESIGN, resigned(pilot)).await;
+            crate::pilot::spool::wait_until_drained(pilot).await;
             pilot.keeper.send(ToKeeper::Exit);
             return Wait::News;
         }

@@ -329,7 +329,8 @@ impl World {
             .status
             .as_ref()
             .and_then(|status| status.phase.as_deref());
-        let all_go = self.is_deleted_with_volumes() || self.database.spec.stopped;
+        let is_deleted = self.database.metadata.deletion_timestamp.is_some();
+        let all_go = is_deleted || self.database.spec.stopped;
         if all_go || matches!(phase, Some("Failed" | "Succeeded")) {
             return;
         }

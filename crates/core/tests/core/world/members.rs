@@ -12,7 +12,7 @@ use backlot_standard::manifest::{Elections, Founding};
 use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
 use backlot_standard::result::{DataState, Exit, VerbResult};
 use backlot_standard::status::{
-    AgentBuild, Blocked, ConfigStatus, EnginePhase, EngineStatus, MemberStatus,
+    AgentBuild, Blocked, ConfigStatus, EnginePhase, EngineStatus, MemberStatus, Warning,
 };
 use backlot_standard::verb::Verb;
 use backlot_standard::view::ClusterView;
@@ -27,6 +27,7 @@ pub struct Volume {
     pub stamp: Option<Stamp>,
     /// Whether the engine's data is there.
     pub has_data: bool,
+    pub is_corrupt: bool,
     /// The last view that its agent took.
     pub view: Option<ClusterView>,
     /// Operations that its agent took.
@@ -35,7 +36,9 @@ pub struct Volume {
 
 impl Volume {
     fn data(&self) -> DataState {
-        if self.has_data {
+        if self.is_corrupt {
+            DataState::Unreadable
+        } else if self.has_data {
             DataState::Existing
         } else {
             DataState::Fresh
@@ -57,6 +60,7 @@ pub struct Agent {
     pub promoted: bool,
     pub(super) config: ConfigStatus,
     pub blocked: Option<Blocked>,
+    pub warnings: Vec<Warning>,
 }
 
 impl Agent {
@@ -71,6 +75,7 @@ impl Agent {
             promoted: false,
             config: ConfigStatus::default(),
             blocked: None,
+            warnings: vec![],
         }
     }
 
@@ -467,8 +472,10 @@ impl World {
             },
             restored: self.restored,
             log: None,
+            archive: None,
             link: self.link(name),
             nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
+            warnings: agent.warnings.clone(),
             full_at_bytes: full.iter().map(|it| ("data".into(), it.1)).collect(),
             blocked: agent.blocked.clone(),
             operations: volume

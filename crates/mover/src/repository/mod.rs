@@ -1,29 +1,36 @@
 //! The backups of one Database as a restic repository. A snapshot's files are the verb's stream, the shares of a
 //! set, and what the operator knew of the Database; its description is the [`Record`].
 //!
-//! Invariant: a snapshot is written only after the verb has said that its stream is whole.
+//! Invariant: a snapshot is written only after the verb has reported a complete stream, and every pack that it
+//! uses, new or reused, was read back.
 
-use std::io::{self, Cursor};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+mod backend;
+mod reader;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use std::collections::BTreeSet;
+use std::io::Cursor;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::Taken;
-use bytes::Bytes;
+use backlot_standard::segment_names::SegmentNames;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
-    BackupOptions, BytesList, CheckOptions, ConfigOptions, Credentials, ErrorKind, FileType, Id,
-    IndexedFullStatus, KeyOptions, OpenStatus, ParentOptions, PruneOptions, ReadBackend,
-    RepositoryBackends, RepositoryOptions, RusticError, RusticResult, WriteBackend,
+    BackupOptions, ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, ParentOptions,
+    PruneOptions, RepairIndexOptions, RusticResult,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Site;
 pub use crate::drafting::Part;
-use crate::drafting::{Ends, Files, Sum, Summed};
+use crate::drafting::{Ends, Files};
 use crate::member::Opener;
-use crate::store::Store;
+use backend::Backend;
+pub use reader::{Depth, Reader};
+
+type Open = rustic_core::Repository<OpenStatus>;
 
 const DATA: &str = "data";
 const ABOUT: &str = "database.json";
@@ -51,8 +58,27 @@ pub struct Record {
     /// SHA-256 of each share of a set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<String>,
+    /// UID of the namespace that owns the backup.
+    #[serde(default)]
+    pub namespace_uid: Option<String>,
+    /// Whether the cluster was created by a restore.
+    #[serde(default)]
+    pub is_restored: bool,
+    /// How the engine numbers its log segments.
+    #[serde(default)]
+    pub segment_names: Option<SegmentNames>,
     /// The rest.
     pub taken: Taken,
+}
+
+impl Record {
+    /// Whether the namespace with this UID owns the backup. `None` matches every owner.
+    pub(crate) fn belongs_to(&self, namespace_uid: Option<&str>) -> bool {
+        self.namespace_uid
+            .as_deref()
+            .zip(namespace_uid)
+            .is_none_or(|(owner, uid)| owner == uid)
+    }
 }
 
 /// A backup in a repository.
@@ -78,13 +104,13 @@ pub struct Draft {
 pub struct Repository {
     backend: Arc<Backend>,
     credentials: Credentials,
-    open: rustic_core::Repository<OpenStatus>,
+    open: Open,
 }
 
 impl Repository {
     /// The repository of a site; `None` when the store has none.
     pub fn open(site: &Site) -> Result<Option<Self>> {
-        let is_there = site.store.size("config")?.is_some();
+        let is_there = Backend::new(&site.store)?.config()?.is_some();
         is_there.then(|| Self::reach(site, false)).transpose()
     }
 
@@ -108,11 +134,7 @@ impl Repository {
     }
 
     fn reach(site: &Site, is_new: bool) -> Result<Self> {
-        let backend = Arc::new(Backend {
-            store: site.store.clone(),
-            is_drafting: AtomicBool::new(false),
-            trouble: Mutex::default(),
-        });
+        let backend = Backend::new(&site.store)?;
         let password = Credentials::password(&site.password);
         let closed = backend.closed()?;
         let open = if is_new {
@@ -140,12 +162,39 @@ impl Repository {
         })
     }
 
+    /// Opens the repository with the site's current credentials, without the slow key derivation.
+    pub(crate) fn reopen(&self, site: &Site) -> Result<Self> {
+        let backend = Backend::new(&site.store)?;
+        let open = backend.closed()?.open(&self.credentials);
+        Ok(Self {
+            open: open.map_err(|error| backend.explain(&error))?,
+            credentials: self.credentials.clone(),
+            backend,
+        })
+    }
+
+    /// Loads the index. `load` drops missing packs from it, and reads the header of each pack that it lacks.
+    fn index<T>(&self, load: impl Fn(Open) -> RusticResult<T>) -> Result<T> {
+        self.explained(load(self.anew()?)).or_else(|_| {
+            // The library does not report which header was unreadable.
+            self.check_all_packs()?;
+            self.explained(load(self.anew()?))
+        })
+    }
+
+    fn check_all_packs(&self) -> Result<()> {
+        let packs = self.backend.files(FileType::Pack)?;
+        packs
+            .keys()
+            .try_for_each(|pack| self.backend.is_intact(FileType::Pack, pack).map(drop))
+    }
+
     fn explained<T>(&self, result: RusticResult<T>) -> Result<T> {
         result.map_err(|error| self.backend.explain(&error))
     }
 
     /// As the store has it now.
-    fn anew(&self) -> Result<rustic_core::Repository<OpenStatus>> {
+    fn anew(&self) -> Result<Open> {
         self.explained(self.backend.closed()?.open(&self.credentials))
     }
 
@@ -164,7 +213,7 @@ impl Repository {
 
     /// Stores streams to their ends, with `about` beside them: the only one, or that of `begin` and the shares.
     pub fn draft(&self, streams: Vec<Opener>, about: &Value) -> Result<Draft> {
-        let indexed = self.explained(self.anew()?.to_indexed_ids())?;
+        let indexed = self.index(Open::to_indexed_ids_checked)?;
         let (taps, ends) = Ends::of(streams);
         let about = serde_json::to_vec_pretty(about)?;
         let beside = about.len() as u64;
@@ -179,7 +228,7 @@ impl Repository {
         let file = indexed.archive(&options, &source, SnapshotFile::default(), &[DATA.into()]);
         self.backend.is_drafting.store(false, Ordering::SeqCst);
         let file = self.explained(file)?;
-        self.backend.trouble().map_or(Ok(()), Err)?;
+        self.backend.take_failure().map_or(Ok(()), Err)?;
         let parts = ends.parts()?;
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let summary = file.summary.as_ref();
@@ -194,14 +243,26 @@ impl Repository {
         })
     }
 
-    /// Makes a backup of a draft, if the store has all of it.
+    /// Turns a draft into a backup if all its packs are intact. Damaged packs are quarantined, so that the next
+    /// draft uploads their data again.
     pub fn commit(&self, draft: Draft, record: &Record) -> Result<()> {
         let mut file = draft.file;
-        let checked = self
-            .anew()?
-            .check_with_trees(CheckOptions::default(), vec![file.tree]);
-        let checked = self.explained(self.explained(checked)?.is_ok());
-        checked.context("the repository is damaged; see `restic check`")?;
+        let mut is_intact = true;
+        for pack in self.reader()?.packs(file.tree)? {
+            is_intact &=
+                pack.map_or(Ok(false), |it| self.backend.is_intact(FileType::Pack, &it))?;
+        }
+        if !is_intact {
+            // Otherwise the next draft could reuse another damaged pack.
+            self.check_all_packs()?;
+        }
+        self.backend.quarantine()?;
+        if !is_intact {
+            bail!(
+                "packs in {}/data were damaged or missing when read back; check the store",
+                self.backend.store
+            );
+        }
         file.description = Some(serde_json::to_string(record)?);
         file.hostname.clone_from(&record.taken.member);
         file.tags.add(record.name.clone());
@@ -210,153 +271,86 @@ impl Repository {
 
     /// What reads its backups; it holds the index.
     pub fn reader(&self) -> Result<Reader<'_>> {
-        Ok(Reader {
-            indexed: self.explained(self.anew()?.to_indexed())?,
-            repository: self,
-        })
+        Reader::new(self)
     }
 
-    /// Removes backups. Their data stays for another day, so that a restore that has begun can end.
-    pub fn forget(&self, snapshots: &[&Snapshot]) -> Result<()> {
+    /// Paths of the objects that were found damaged.
+    pub(crate) fn damaged_objects(&self) -> BTreeSet<String> {
+        self.backend.damaged()
+    }
+
+    /// Rewrites damaged metadata. Backlot reads the repository without this, but restic and pruning do not.
+    pub(crate) fn repair(&self) -> Result<()> {
+        self.backend.synchronize_spares()?;
+        self.explained(
+            self.open
+                .repair_index(&RepairIndexOptions::default(), false),
+        )?;
+        self.backend.take_failure().map_or(Ok(()), Err)?;
+        for index in self.backend.files(FileType::Index)?.keys() {
+            if self.backend.is_known_damaged(FileType::Index, index) {
+                self.backend.delete(FileType::Index, index)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes backups, but not their data.
+    pub(crate) fn forget(&self, snapshots: &[&Snapshot]) -> Result<()> {
         let ids: Vec<_> = snapshots.iter().map(|snapshot| snapshot.file.id).collect();
-        self.explained(self.open.delete_snapshots(&ids))?;
-        let options = PruneOptions::default().no_resize(true);
+        self.explained(self.open.delete_snapshots(&ids))
+    }
+
+    /// Deletes unused data after a day, so that a running restore can finish.
+    pub(crate) fn prune(&self) -> Result<()> {
+        self.prune_with(PruneOptions::default())
+    }
+
+    /// Deletes unused data immediately. Deleting whole packs first makes room for repacking the partly used ones.
+    pub(crate) fn prune_now(&self) -> Result<()> {
+        self.delete_unused_packs()?;
+        self.repair()?;
+        self.prune_with(PruneOptions::default().instant_delete(true))
+    }
+
+    fn prune_with(&self, options: PruneOptions) -> Result<()> {
+        let is_incomplete = self.used_packs()?.contains(&None);
+        let packs = self.backend.files(FileType::Pack)?;
+        let has_damage = packs
+            .keys()
+            .any(|it| self.backend.is_known_damaged(FileType::Pack, it));
+        if has_damage || is_incomplete {
+            // The library refuses to prune while any backup is incomplete, and cannot see quarantined packs.
+            self.delete_unused_packs()?;
+            return self.repair();
+        }
+        // Repacking authenticates each blob, so it cannot copy damage into a new pack.
+        let options = options.no_resize(true);
         let plan = self.explained(self.open.prune_plan(&options))?;
         self.explained(self.open.prune(&options, plan))
     }
-}
 
-/// Reads backups, also several streams at the same time.
-pub struct Reader<'a> {
-    repository: &'a Repository,
-    indexed: rustic_core::Repository<IndexedFullStatus>,
-}
+    /// Immediately deletes the packs that no snapshot uses. Writes nothing, so it works on a full store.
+    fn delete_unused_packs(&self) -> Result<()> {
+        let mut unused = self.backend.files(FileType::Pack)?;
+        let used = self.used_packs()?;
+        unused.retain(|pack, _| !used.contains(&Some(*pack)));
+        unused
+            .keys()
+            .try_for_each(|pack| self.backend.delete(FileType::Pack, pack))
+    }
 
-impl Reader<'_> {
-    /// Writes the first stream of a backup, or a share. Fails, after its last byte at the latest, unless it is what
-    /// the member gave.
-    pub fn read(
-        &self,
-        snapshot: &Snapshot,
-        share: Option<usize>,
-        into: &mut dyn io::Write,
-    ) -> Result<()> {
-        let (record, indexed) = (&snapshot.record, &self.indexed);
-        let sha256 = share.map_or(Some(&record.sha256), |share| record.shares.get(share));
-        let node = indexed.node_from_snapshot_and_path(&snapshot.file, &file_name(share));
-        let node = self.repository.explained(node)?;
-        let mut summed = Summed(into, Sum::default());
-        self.repository
-            .explained(indexed.dump(&node, &mut summed))?;
-        ensure!(Some(&summed.1.hex()) == sha256, "the backup is damaged");
-        Ok(())
+    fn used_packs(&self) -> Result<BTreeSet<Option<Id>>> {
+        let snapshots = self.explained(self.open.get_all_snapshots())?;
+        let reader = self.reader()?;
+        let mut used = BTreeSet::new();
+        for snapshot in snapshots {
+            used.extend(reader.packs(snapshot.tree)?);
+        }
+        Ok(used)
     }
 }
 
 fn file_name(share: Option<usize>) -> String {
     share.map_or(DATA.to_owned(), |share| format!("share-{share:02}"))
-}
-
-/// Restic's layout of files in a store.
-struct Backend {
-    store: Store,
-    /// Snapshots are dropped instead of written.
-    is_drafting: AtomicBool,
-    /// The store's first failure: the library's threads lose some on the way.
-    trouble: Mutex<Option<anyhow::Error>>,
-}
-
-impl Backend {
-    fn closed(self: &Arc<Self>) -> Result<rustic_core::Repository<()>> {
-        let backends = RepositoryBackends::new(self.clone(), None);
-        let options = RepositoryOptions::default().no_cache(true);
-        rustic_core::Repository::new(&options, &backends).map_err(|error| self.explain(&error))
-    }
-
-    fn trouble(&self) -> Option<anyhow::Error> {
-        self.trouble
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
-    }
-
-    fn explain(&self, error: &RusticError) -> anyhow::Error {
-        self.trouble()
-            .unwrap_or_else(|| anyhow!(error.display_log()))
-    }
-
-    fn noted<T>(&self, result: Result<T>) -> RusticResult<T> {
-        result.map_err(|error| {
-            let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-            trouble.get_or_insert(error);
-            RusticError::new(ErrorKind::Backend, "the store has failed")
-        })
-    }
-}
-
-fn name(kind: FileType, id: &Id) -> String {
-    let hex = id.to_hex();
-    match kind {
-        FileType::Config => "config".to_owned(),
-        FileType::Pack => format!("data/{}/{}", &hex[..2], hex.as_str()),
-        _ => format!("{}/{}", kind.dirname(), hex.as_str()),
-    }
-}
-
-impl ReadBackend for Backend {
-    fn location(&self) -> String {
-        self.store.to_string()
-    }
-
-    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let narrow = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
-        if kind == FileType::Config {
-            let size = self.noted(self.store.size("config"))?;
-            return Ok(Vec::from_iter(
-                size.map(|size| (Id::default(), narrow(size))),
-            ));
-        }
-        let files = self.noted(self.store.below(kind.dirname()).list())?;
-        let read = |(name, size): (String, u64)| Some((name.parse().ok()?, narrow(size)));
-        Ok(files.into_iter().filter_map(read).collect())
-    }
-
-    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.noted(self.store.read(&name(kind, id), None))
-    }
-
-    fn read_partial(
-        &self,
-        kind: FileType,
-        id: &Id,
-        _: bool,
-        offset: u32,
-        length: u32,
-    ) -> RusticResult<Bytes> {
-        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
-        self.noted(self.store.read(&name(kind, id), Some(range)))
-    }
-
-    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
-        name(kind, id)
-    }
-}
-
-impl WriteBackend for Backend {
-    fn write_bytes(
-        &self,
-        kind: FileType,
-        id: &Id,
-        _: bool,
-        content: BytesList,
-    ) -> RusticResult<()> {
-        if kind == FileType::Snapshot && self.is_drafting.load(Ordering::SeqCst) {
-            return Ok(());
-        }
-        self.noted(self.store.write(&name(kind, id), content.into_vec()))
-    }
-
-    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        self.noted(self.store.remove(&name(kind, id)))
-    }
 }

@@ -1,0 +1,91 @@
+//! `backlot restore-log`: reads one archived log segment without Kubernetes.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, bail};
+use backlot_api::BackupStore;
+use backlot_api::backup_store::{PASSWORD, Place, password_of};
+use backlot_mover::store::{Store, credential};
+use backlot_mover::{Site, search, sentence};
+use clap::Args;
+
+/// Engines take lower exit codes for the end of the log, and would open with incomplete data.
+const ABORT_RECOVERY: u8 = 255;
+
+/// Arguments of `backlot restore-log`.
+#[derive(Args, Debug)]
+pub struct Arguments {
+    /// A YAML file with the BackupStore, or a directory with the store's content.
+    #[arg(long)]
+    store: PathBuf,
+    /// A directory with one file for each entry of the store's Secret.
+    #[arg(long)]
+    secret: PathBuf,
+    /// The source Database, as NAMESPACE/NAME.
+    #[arg(long)]
+    database: String,
+    /// Name or snapshot id of the backup from which recovery starts.
+    #[arg(long)]
+    backup: String,
+    /// Name of the segment.
+    segment: String,
+    /// The file to write.
+    destination: PathBuf,
+}
+
+/// Exits with 0 if the segment was written, 1 if the log never had it, and 255 on any error.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    match download(arguments) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {}", sentence(&error));
+            ExitCode::from(ABORT_RECOVERY)
+        }
+    }
+}
+
+fn download(arguments: &Arguments) -> Result<bool> {
+    let Arguments {
+        store,
+        secret,
+        database,
+        backup,
+        segment,
+        destination,
+    } = arguments;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let root = if store.is_dir() {
+        Store::directory(runtime.handle(), store)?
+    } else {
+        let invalid = || {
+            format!(
+                "--store: cannot read a BackupStore from {}",
+                store.display()
+            )
+        };
+        let manifest = fs::read(store).with_context(invalid)?;
+        let manifest: BackupStore = serde_norway::from_slice(&manifest).with_context(invalid)?;
+        match manifest.spec.place() {
+            Place::Claim => {
+                bail!("--store: the store is a volume; pass the directory where it is mounted")
+            }
+            place => Store::open(runtime.handle(), &place, secret)?,
+        }
+    };
+    let password = credential(secret, PASSWORD).context("--secret")?;
+    let site = Site {
+        uid: String::new(),
+        members: vec![],
+        store: root.below(database),
+        password: password_of(database, password.as_bytes()),
+    };
+    let Some(content) = search::read_segment(&site, backup, segment)? else {
+        return Ok(false);
+    };
+    fs::write(destination, content)
+        .with_context(|| format!("cannot write {}", destination.display()))?;
+    Ok(true)
+}

@@ -1,0 +1,73 @@
+//! Delays a stop or a deletion until the archiver has stored the log and is waiting for its end.
+//!
+//! From then on, each terminating agent keeps running until the archiver has taken the last segment that its
+//! engine wrote. Invariant: an unreachable store delays the pods' deletion by at most [`TIMEOUT`].
+
+use backlot_api::Database;
+use backlot_api::protection::StopStatus;
+use backlot_standard::manifest::Manifest;
+use jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
+
+use crate::plan::{Event, Plan};
+use crate::protection::archiver;
+use crate::snapshot::Snapshot;
+
+pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
+pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
+pub(crate) const NOT_ARCHIVED: &str = "FinalLogNotArchived";
+pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the \
+    members stopped before their log was archived. If the volumes still exist, repair the store and start the Database";
+
+/// Whether the Database has a log that is being archived.
+pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
+    manifest
+        .backup
+        .as_ref()
+        .is_some_and(|it| it.spool.is_some())
+        && archiver::is_served(database)
+}
+
+/// The progress of a stop, for status.
+pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
+    let previous = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.stop.as_ref());
+    StopStatus {
+        requested_at: previous.map_or(snapshot.now.into(), |it| it.requested_at.clone()),
+        log_archived: previous.is_some_and(|it| it.log_archived) || is_draining(snapshot),
+    }
+}
+
+/// Whether the pods must keep running. Emits an event if they are about to stop with an unarchived log.
+pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mut Plan) -> bool {
+    let pods = snapshot.objects.pods.iter();
+    let mut members = pods.filter(|pod| snapshot.agents.contains_key(&pod.name_any()));
+    let has_no_spool = snapshot
+        .agents
+        .values()
+        .all(|agent| agent.known().is_some_and(|it| it.log.is_none()));
+    if has_no_spool
+        || status(snapshot).log_archived
+        || members.all(|pod| pod.metadata.deletion_timestamp.is_some())
+    {
+        return false;
+    }
+    if snapshot.now.duration_since(requested_at) < TIMEOUT {
+        return true;
+    }
+    plan.events.push(Event {
+        reason: NOT_ARCHIVED,
+        message: NOT_ARCHIVED_MESSAGE.to_owned(),
+    });
+    false
+}
+
+fn is_draining(snapshot: &Snapshot) -> bool {
+    let members = snapshot.agents.values().filter_map(|agent| agent.known());
+    let mut spooling = members.filter(|member| member.log.is_some()).peekable();
+    spooling.peek().is_some()
+        && spooling.all(|member| member.archive.as_ref().is_some_and(|it| it.draining))
+}

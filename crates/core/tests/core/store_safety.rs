@@ -1,0 +1,189 @@
+//! Damage reports, the final log archive, and the isolation of namespaces in a store.
+
+use backlot_api::job::Task;
+use backlot_api::labels;
+use backlot_core::plan::{Plan, Write};
+use backlot_core::protection::{Act, archiver, probes};
+use backlot_core::{reconcile, status, validate};
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use crate::scene::{Scene, read};
+
+fn protected() -> Scene {
+    let mut scene =
+        Scene::new(json!({"members": 3, "backup": {"store": "vault", "logArchive": true}}));
+    scene.log = read(json!({"since": 0, "state": "current"}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    scene.assert("Protected", "True");
+    scene
+}
+
+fn backup_status(scene: &Scene) -> Value {
+    json!(scene.world.database.status)["backup"].take()
+}
+
+/// Plans one reconcile and records its status.
+fn plan(scene: &mut Scene) -> Plan {
+    let snapshot = scene.snapshot();
+    let validation = validate::validate(&snapshot);
+    let plan = reconcile::plan(&snapshot, &validation);
+    scene.world.database.status = Some(status::status(&snapshot, &validation, &plan));
+    plan
+}
+
+fn deleted(plan: &Plan) -> Vec<&str> {
+    let names = plan.writes.iter().filter_map(|write| match write {
+        Write::Delete { target, .. } => Some(&*target.name),
+        _ => None,
+    });
+    names.collect()
+}
+
+#[test]
+fn a_gap_ends_protection_until_an_automatic_backup_follows() {
+    let mut scene = protected();
+    let start = scene.now;
+    let problem = json!({"backupFinished": start.as_second(), "recoverableTo": start.as_second(), "message": "segment 02"});
+    scene.archive = read(json!({"problem": problem}));
+    scene.pass(3);
+    scene.assert("Protected", "False ArchiveDamaged");
+    assert_eq!(backup_status(&scene)["recoverableTo"], json!(start));
+    scene.complete("b", &["a", "b"]);
+    scene.assert("Protected", "True");
+    assert_eq!(backup_status(&scene)["recoverableFrom"], json!(scene.now));
+    scene.pass(3);
+    assert_eq!(scene.task(), None);
+}
+
+#[test]
+fn recovery_and_verification_start_where_the_log_does() {
+    let backup = json!({"store": "vault", "logArchive": true, "verify": "daily"});
+    let mut scene = Scene::new(json!({"members": 1, "backup": backup}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    scene.log = read(json!({"since": scene.now.as_second() + 1, "state": "current"}));
+    scene.pass(1);
+    scene.complete("b", &["a", "b"]);
+    assert_eq!(backup_status(&scene)["recoverableFrom"], json!(scene.now));
+    let from = scene.trial.unwrap().spec.restore_from.unwrap();
+    assert_eq!(
+        (from.backup.as_deref(), from.time),
+        (Some("b"), Some(scene.now))
+    );
+}
+
+#[test]
+fn a_stop_or_a_deletion_waits_for_the_archiver_but_not_forever() {
+    for (is_deleted, is_store_up) in [(false, true), (false, false), (true, true), (true, false)] {
+        let mut scene = protected();
+        scene.world.database.spec.stopped = !is_deleted;
+        scene.world.database.metadata.deletion_timestamp = is_deleted.then(|| scene.now.into());
+        assert_eq!(plan(&mut scene).writes, []);
+        assert!(archiver::is_served(&scene.world.database));
+        if is_store_up {
+            scene.archive = read(json!({"draining": true}));
+        } else {
+            scene.now += SignedDuration::from_mins(2);
+        }
+        let last = plan(&mut scene);
+        assert_eq!(deleted(&last).len(), 3);
+        assert_eq!(
+            last.events
+                .iter()
+                .any(|it| it.reason == "FinalLogNotArchived"),
+            !is_store_up
+        );
+        scene.world.objects.pods.clear();
+        let writes = plan(&mut scene).writes;
+        if is_deleted {
+            assert!(format!("{writes:?}").contains("finalizers"));
+        } else {
+            scene.settle();
+            scene.assert(
+                "Protected",
+                if is_store_up {
+                    "True"
+                } else {
+                    "False FinalLogNotArchived"
+                },
+            );
+        }
+    }
+}
+
+#[test]
+fn an_asynchronous_leader_stops_before_its_followers() {
+    let mut scene = Scene::new(json!({"members": 3, "durability": "Async"}));
+    scene.world.edit(json!({"stopped": true}));
+    assert_eq!(deleted(&plan(&mut scene)), ["orders-0"]);
+    scene.world.settle();
+    assert!(scene.world.objects.pods.is_empty());
+}
+
+#[test]
+fn a_restore_reads_only_its_namespaces_backups_without_consent() {
+    for (consent_for, owner) in [("another", Some("namespace-1")), ("namespace-1", None)] {
+        let mut scene =
+            Scene::new(json!({"members": 1, "restoreFrom": {"store": "vault", "database": "old"}}));
+        scene.stores[0].spec.copies =
+            read(json!([{"from": "default", "to": "default", "toUid": consent_for}]));
+        scene.settle();
+        assert!(
+            matches!(scene.task(), Some(Task::Restore(_, it)) if it.namespace_uid.as_deref() == owner)
+        );
+        assert!(
+            json!(scene.mover.unwrap().1)
+                .to_string()
+                .contains(r#""subPath":"default""#)
+        );
+    }
+}
+
+#[test]
+fn backup_slots_are_shared_among_namespaces() {
+    for (running, minutes, starts) in [
+        (&["default"][..], 0, true),
+        (&["default", "a"], 0, false),
+        (&["a", "a", "b"], 0, true),
+        (&["a", "a", "b", "c"], 0, false),
+        (&["a", "a", "b", "c"], 60, true),
+    ] {
+        let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+        for namespace in running {
+            let labels = json!({labels::STORE: "vault", labels::JOB: "backup-1"});
+            let metadata = json!({"name": format!("mover.{namespace}.db"), "labels": labels, "creationTimestamp": scene.now});
+            scene
+                .other_movers
+                .push(read::<Pod>(json!({"metadata": metadata})).into());
+        }
+        scene.pass(minutes);
+        assert_eq!(scene.task().is_some(), starts, "{running:?}");
+    }
+}
+
+#[test]
+fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
+    let mut scene = protected();
+    let now = scene.now;
+    let probed = |status, reason| {
+        let ready = json!({"type": "Ready", "status": status, "reason": reason, "message": "", "lastTransitionTime": now});
+        read(json!({"lastProbeTime": now, "conditions": [ready]}))
+    };
+    scene.stores[0].status = probed("True", "Probed");
+    let after = |minutes| {
+        probes::acts(
+            &scene.stores[0],
+            None,
+            None,
+            now + SignedDuration::from_mins(minutes),
+        )
+    };
+    assert_eq!(after(4), []);
+    assert!(matches!(after(5)[..], [Act::Start(_)]));
+    scene.stores[0].status = probed("False", "StoreFailed");
+    scene.settle();
+    scene.assert("Protected", "False StoreFailed");
+}

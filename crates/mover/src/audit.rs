@@ -1,0 +1,124 @@
+//! The archiver's periodic check that the present state of a database can be restored.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use backlot_standard::backup::{ArchiveProblem, ArchiveReport};
+use jiff::Timestamp;
+
+use crate::Site;
+use crate::continuity::{first_gap, list_after};
+use crate::log::{Log, Segments};
+use crate::repository::{Depth, Record, Repository, Snapshot};
+
+/// Seconds between checks of the backups and of the log before the newest one.
+const FULL_CHECK_INTERVAL: i64 = 900;
+/// Segments that each check downloads, in rotation, to detect corruption.
+const SAMPLED_SEGMENTS: usize = 4;
+
+/// State that is kept between checks.
+pub struct Audit {
+    repository: Repository,
+    /// Time of the last full check, and the snapshot files that existed then.
+    last_full_check: Option<(i64, Vec<(String, u64)>)>,
+    newest: Option<Record>,
+    newest_damage: Option<String>,
+    recoverable_from: Option<i64>,
+    /// Log objects that could not be decrypted.
+    corrupt: BTreeSet<String>,
+    next_sample: usize,
+}
+
+impl Audit {
+    /// Opens the repository, which also proves that the password is correct.
+    pub fn new(site: &Site) -> Result<Self> {
+        Ok(Self {
+            repository: Repository::open(site)?.context("the first backup has not begun")?,
+            last_full_check: None,
+            newest: None,
+            newest_damage: None,
+            recoverable_from: None,
+            corrupt: BTreeSet::new(),
+            next_sample: 0,
+        })
+    }
+
+    /// Checks the log since the newest backup, and at longer intervals all backups and the older log.
+    pub fn check(&mut self, site: &Site, now: Timestamp) -> Result<ArchiveReport> {
+        let log = Log::of(site, &site.uid)?;
+        let files = site.store.below("snapshots").list()?;
+        let is_current = self.last_full_check.as_ref().is_some_and(|(time, known)| {
+            now.as_second() - time < FULL_CHECK_INTERVAL && *known == files
+        });
+        if !is_current || self.newest_damage.is_some() {
+            self.check_backups(site, &log)?;
+            self.last_full_check = Some((now.as_second(), files));
+        }
+        let Some(newest) = self.newest.clone() else {
+            return Ok(ArchiveReport::default());
+        };
+        let (marks, mut segments) = list_after(&log, &newest)?;
+        self.sample(&log, &segments)?;
+        segments.retain(|_, object| !self.corrupt.contains(object));
+        let gap = first_gap(&newest, &marks, &segments);
+        let message = gap.as_ref().map(|gap| gap.describe(&newest.name));
+        let reachable = gap.map(|gap| gap.reachable.unwrap_or(newest.taken.finished.0));
+        Ok(ArchiveReport {
+            recoverable_from: self.recoverable_from,
+            problem: message
+                .or(self.newest_damage.clone())
+                .map(|message| ArchiveProblem {
+                    backup_finished: newest.taken.finished.0.as_second(),
+                    recoverable_to: reachable.map(Timestamp::as_second),
+                    message,
+                }),
+            draining: false,
+        })
+    }
+
+    fn check_backups(&mut self, site: &Site, log: &Log) -> Result<()> {
+        let repository = self.repository.reopen(site)?;
+        let mut backups = repository.snapshots()?;
+        backups
+            .retain(|it| it.record.cluster_uid == site.uid && it.record.taken.log_from.is_some());
+        self.newest = backups.last().map(|it| it.record.clone());
+        let Some((oldest, newest)) = backups.first().zip(backups.last()) else {
+            return Ok(());
+        };
+        let mut reader = repository.reader()?;
+        if reader.damage(newest, Depth::Presence)?.is_some() {
+            // A concurrent prune may have moved data while the index was loading.
+            reader = repository.reader()?;
+        }
+        self.newest_damage = reader.damage(newest, Depth::Presence)?;
+        let (mut marks, mut segments) = list_after(log, &oldest.record)?;
+        segments.retain(|_, object| !self.corrupt.contains(object));
+        // A later gap limits the end of the recoverable range, not its start.
+        let finished = |backup: &Snapshot| backup.record.taken.finished.0.as_second();
+        marks.truncate(marks.partition_point(|mark| mark.time < finished(newest)) + 1);
+        self.recoverable_from = Some(finished(newest));
+        for backup in &backups {
+            if first_gap(&backup.record, &marks, &segments).is_none()
+                && reader.damage(backup, Depth::Presence)?.is_none()
+            {
+                self.recoverable_from = Some(finished(backup));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn sample(&mut self, log: &Log, segments: &Segments) -> Result<()> {
+        let start = self.next_sample % segments.len().max(1);
+        self.next_sample = start + SAMPLED_SEGMENTS;
+        let rotation = segments.values().cycle().skip(start);
+        for object in rotation.take(SAMPLED_SEGMENTS.min(segments.len())) {
+            if log.is_intact(object)? {
+                self.corrupt.remove(object);
+            } else {
+                self.corrupt.insert(object.clone());
+            }
+        }
+        Ok(())
+    }
+}

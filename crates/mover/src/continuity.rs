@@ -1,0 +1,94 @@
+//! Finds gaps in an archived log from the names of its segments and marks.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use backlot_standard::segment_names::SegmentNames;
+use jiff::Timestamp;
+
+use crate::log::{Log, Mark, Segments};
+use crate::repository::Record;
+
+/// The first segment that is needed and cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// Name of the segment.
+    pub segment: String,
+    /// The latest time that can be restored without it; `None` if only the backup itself can.
+    pub reachable: Option<Timestamp>,
+}
+
+impl Gap {
+    /// A gap at `segment` in a log with these marks.
+    pub(crate) fn at(segment: &str, marks: &[Mark]) -> Self {
+        let before = marks.iter().take_while(|mark| *mark.segment < *segment);
+        Self {
+            segment: segment.to_owned(),
+            reachable: before.last().map(Mark::timestamp),
+        }
+    }
+
+    /// Describes the gap for a restore that starts from this backup.
+    pub fn describe(&self, backup: &str) -> String {
+        let reachable = self.reachable.map_or(
+            format!("Only backup {backup} itself can be restored"),
+            |time| format!("The last time that can be restored from backup {backup} is {time}"),
+        );
+        format!(
+            "log segment {} is missing or damaged in the store. {reachable}",
+            self.segment
+        )
+    }
+}
+
+/// Lists the marks and segments that follow a backup.
+pub(crate) fn list_after(log: &Log, backup: &Record) -> Result<(Vec<Mark>, Segments)> {
+    let Some(first) = &backup.taken.log_from else {
+        return Ok((vec![], Segments::new()));
+    };
+    // Marks first: the archiver writes a mark after its segments.
+    let marks = log.marks(backup.taken.finished.0.as_second())?;
+    Ok((marks, log.segments(first)?))
+}
+
+/// Returns the first gap between a backup and the last of `marks`.
+pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) -> Option<Gap> {
+    let first = backup.taken.log_from.as_ref()?;
+    let marks = &marks[marks.partition_point(|it| it.timestamp() < backup.taken.finished.0)..];
+    let last = &marks.last()?.segment;
+    let mut marked = marks.iter().map(|mark| &mark.segment);
+    let lost = marked.find(|name| (first..=last).contains(name) && !segments.contains_key(*name));
+    let mut missing = Vec::from_iter(lost.cloned());
+    if let Some(names) = &backup.segment_names {
+        missing.extend(first_skipped(names, first, last, segments));
+        let history = names.history_between(first, last);
+        missing.extend(history.filter(|name| !segments.contains_key(name)));
+    }
+    Some(Gap::at(missing.iter().min()?, marks))
+}
+
+/// Each number needs a segment, and the timeline must never decrease.
+fn first_skipped(
+    names: &SegmentNames,
+    first: &str,
+    last: &str,
+    segments: &Segments,
+) -> Option<String> {
+    let (mut timeline, start) = names.parse(first)?;
+    let (last_timeline, end) = names.parse(last)?;
+    let mut stored = BTreeMap::<_, Vec<_>>::new();
+    for (timeline, number) in segments.keys().filter_map(|name| names.parse(name)) {
+        stored.entry(number).or_default().push(timeline);
+    }
+    for number in start..=end {
+        let timelines = stored.get(&number).into_iter().flatten();
+        match timelines
+            .filter(|it| (timeline..=last_timeline).contains(it))
+            .min()
+        {
+            Some(next) => timeline = *next,
+            None => return Some(names.format(timeline, number)),
+        }
+    }
+    None
+}

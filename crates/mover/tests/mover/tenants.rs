@@ -1,0 +1,118 @@
+//! Ownership, retention and quotas in a shared store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backlot_mover::Surroundings as _;
+use backlot_mover::store::Quota;
+use serde_json::json;
+
+use crate::damage::files;
+use crate::logs::{led, round, write};
+use crate::world::{Fault, World, noise};
+
+#[test]
+fn the_next_namespace_with_the_same_name_needs_consent() {
+    let mut world = World::new();
+    world.hold(b"secret");
+    world.options = json!({"namespaceUid": "first"});
+    world.back_up("theirs", 1).unwrap();
+    assert!(
+        world
+            .refusal(json!({"namespaceUid": "second"}))
+            .contains("spec.copies")
+    );
+    world.options = json!({"namespaceUid": "second"});
+    world.back_up("ours", 1).unwrap();
+    world
+        .restore(json!({"namespaceUid": "second", "backup": "ours"}))
+        .unwrap();
+    assert_eq!(world.data_of("theirs").unwrap(), b"secret");
+}
+
+#[test]
+fn a_recreated_database_is_not_taken_for_the_newest_state() {
+    let mut world = World::new();
+    world.hold(b"rows");
+    world.back_up("full", 1).unwrap();
+    world.uid = "recreated".into();
+    world.back_up("empty", 1).unwrap();
+    assert!(
+        world
+            .refusal(json!({}))
+            .contains("The last backup of the earlier Database is full")
+    );
+    (world.uid, world.options) = ("restored".into(), json!({"isRestored": true}));
+    world.back_up("again", 1).unwrap();
+    world.restore(json!({})).unwrap();
+    assert!(
+        world
+            .refusal(json!({"maxBytes": 3}))
+            .contains("raise spec.storage.size")
+    );
+}
+
+#[test]
+fn keep_cannot_shorten_the_minimum_retention() {
+    let mut world = World::new();
+    world.options = json!({"minimumRetentionDays": 3});
+    world.hold(b"rows");
+    for (name, count) in [("a", 1), ("b", 2), ("c", 3), ("d", 3)] {
+        world.back_up(name, 1).unwrap();
+        assert_eq!(files(&world, "snapshots").len(), count);
+        world.pause(Duration::from_hours(48));
+    }
+}
+
+#[test]
+fn retention_frees_a_store_that_accepts_no_write() {
+    let mut world = World::new();
+    for (seed, name) in [(1, "a"), (2, "b")] {
+        world.options = json!({"about": name});
+        world.hold(&noise(seed, 9000));
+        world.back_up(name, 5).unwrap();
+    }
+    world.faulty.set(Fault::FullAt(0));
+    assert!(
+        world
+            .back_up("c", 1)
+            .unwrap_err()
+            .to_string()
+            .contains("cannot be written")
+    );
+    assert_eq!(files(&world, "data").len(), 2, "the tree and the data of b");
+    assert!(world.data_of("b").unwrap() == noise(2, 9000));
+}
+
+#[test]
+fn a_quota_limits_backups_and_logs_of_one_namespace() {
+    let mut world = led();
+    world
+        .store
+        .write("bank/large", vec![noise(0, 90_000).into()])
+        .unwrap();
+    world.store = world
+        .store
+        .clone()
+        .with_quota("shop", Some(Arc::new(Quota::new(50_000))));
+    for (seed, name) in [(1, "a"), (2, "b")] {
+        world.hold(&noise(seed, 18_000));
+        world.back_up(name, 5).unwrap();
+    }
+    world.hold(&noise(3, 18_000));
+    assert!(
+        world
+            .back_up("c", 5)
+            .unwrap_err()
+            .to_string()
+            .contains("quota is exhausted")
+    );
+    world.back_up("c", 1).unwrap();
+    write(&world, "01");
+    world.members[1]
+        .held()
+        .spool
+        .insert("01".into(), noise(4, 40_000));
+    assert!(format!("{:#}", round(&world, None).unwrap_err()).contains("quota is exhausted"));
+    assert_eq!(world.members[1].held().spool.len(), 1);
+}

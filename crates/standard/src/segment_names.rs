@@ -1,0 +1,74 @@
+//! How an engine numbers its log segments (SPEC §5.6).
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::backup::is_segment_name;
+
+const NUMBER: char = '#';
+const TIMELINE: char = '@';
+
+/// Patterns for the names in a spool. `#` is an uppercase hexadecimal digit of the segment's number, and `@` is
+/// one of its timeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SegmentNames {
+    /// Name of a segment. Consecutive segments have consecutive numbers.
+    pub segment: String,
+    /// Name of the file that recovery needs to switch to a timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<String>,
+}
+
+impl SegmentNames {
+    /// Whether the patterns produce valid names, with numbers of at most 64 bits.
+    pub fn is_valid(&self) -> bool {
+        let mut patterns = self.history.iter().chain([&self.segment]);
+        (1..=16).contains(&self.segment.matches(NUMBER).count())
+            && self.segment.matches(TIMELINE).count() <= 16
+            && patterns.all(|pattern| is_segment_name(&fill(pattern, 0, 0)))
+    }
+
+    /// Returns the timeline and the number of a segment; `None` for any other name.
+    pub fn parse(&self, name: &str) -> Option<(u64, u64)> {
+        let value = |placeholder| {
+            let mut digits = self
+                .segment
+                .chars()
+                .zip(name.chars())
+                .filter(|it| it.0 == placeholder);
+            digits.try_fold(0, |value: u64, (_, digit)| {
+                Some(value << 4 | u64::from(digit.to_digit(16)?))
+            })
+        };
+        let (timeline, number) = (value(TIMELINE)?, value(NUMBER)?);
+        (self.format(timeline, number) == name).then_some((timeline, number))
+    }
+
+    /// Returns the name of a segment.
+    pub fn format(&self, timeline: u64, number: u64) -> String {
+        fill(&self.segment, timeline, number)
+    }
+
+    /// Returns the history file that recovery needs to get from one segment to another, if any.
+    pub fn history_between(&self, first: &str, last: &str) -> Option<String> {
+        let (from, to) = (self.parse(first)?.0, self.parse(last)?.0);
+        self.history
+            .as_ref()
+            .filter(|_| from < to)
+            .map(|pattern| fill(pattern, to, 0))
+    }
+}
+
+fn fill(pattern: &str, mut timeline: u64, mut number: u64) -> String {
+    let mut name: Vec<_> = pattern.chars().collect();
+    for letter in name.iter_mut().rev() {
+        let value = match *letter {
+            NUMBER => &mut number,
+            TIMELINE => &mut timeline,
+            _ => continue,
+        };
+        *letter = b"0123456789ABCDEF"[(*value % 16) as usize].into();
+        *value /= 16;
+    }
+    name.into_iter().collect()
+}

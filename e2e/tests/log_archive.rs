@@ -1,0 +1,211 @@
+//! The log archive survives a damaged or full store, a stop and a deletion, and is usable without Kubernetes.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_dev_cluster::checkout;
+use backlot_e2e::cluster::{Scene, backlot, profiles, program, scene};
+use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::fleet::SYSTEM;
+use backlot_e2e::kubectl::{Kubectl, wait_for};
+use backlot_e2e::{faults, markdown, store};
+use serde_json::json;
+
+#[test]
+fn a_stop_under_writes_is_restored_despite_a_damaged_backup() -> Result<()> {
+    with_source("stop", 3, |scene, source, toolbox| {
+        let store = &scene.kubectl.namespace;
+        toolbox.shell("touch /tmp/before")?;
+        backlot(&["backup", "source", "--namespace", store])?;
+        toolbox.shell(
+            "find /store/*/source/data -type f -newer /tmp/before -exec truncate -s 100 {} +",
+        )?;
+        source.order("move", &json!({"switchover": {}}))?;
+        source.wait_complete("move")?;
+        source.write(11, 20)?;
+        source.start_writing(21)?;
+        backlot(&["stop", "source", "--namespace", store])?;
+        let last = source
+            .stop_writing()?
+            .pop()
+            .context("no write succeeded")?
+            .1;
+        ensure!(
+            source.get()?["status"]["stop"]["logArchived"] == true,
+            source.story()
+        );
+        let copy = source.restore("copy", &json!({"store": store}))?;
+        println!("{last} records; {}", copy.wait_true("Restored")?);
+        copy.start_client(&scene.image("client")?)?;
+        copy.verify(1, last)
+    })
+}
+
+#[test]
+fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
+    with_source("full", 1, |scene, source, _| {
+        let set_quota = |size| {
+            let patch = json!({"spec": {"quota": {"perNamespace": size}}});
+            scene
+                .kubectl
+                .patch("backupstore", &scene.kubectl.namespace, &patch)
+        };
+        set_quota("1Mi")?;
+        faults::shell(source, "source-0", &script(source, "fill")?)?;
+        source.write(11, 20)?;
+        let recoverable_from =
+            || Ok::<_, anyhow::Error>(source.get()?["status"]["backup"]["recoverableFrom"].take());
+        let before = recoverable_from()?;
+        set_quota("1Gi")?;
+        let (_, _, message) = wait_for("the gap is reported", LIMIT, || {
+            Ok(source
+                .condition("Protected")?
+                .filter(|it| it.1 == "ArchiveDamaged"))
+        })?;
+        println!("{message}");
+        source.wait_true("Protected")?;
+        ensure!(
+            recoverable_from()? != before,
+            "recoverableFrom is before the gap"
+        );
+        source.edit(&json!({"backup": {"verify": "daily"}}))?;
+        wait_for("a verified restore", LIMIT, || {
+            Ok(source.get()?["status"]["backup"]["lastVerifiedRestore"]
+                .as_str()
+                .map(drop))
+        })
+    })
+}
+
+#[test]
+fn a_deleted_database_is_recovered_without_kubernetes() -> Result<()> {
+    with_source("delete", 1, |scene, source, toolbox| {
+        let restic = Path::new("/usr/bin/restic");
+        if !restic.exists() {
+            let installed = Command::new(checkout().join("dev/install-packages"))
+                .arg("restic")
+                .status()?;
+            ensure!(installed.success(), "cannot install restic");
+        }
+        toolbox.install(restic, "restic")?;
+        toolbox.install(&program("backlot")?, "backlot")?;
+        source.edit(&json!({"deletionPolicy": "Retain"}))?;
+        source.write(11, 50)?;
+        scene
+            .kubectl
+            .run(&["delete", "database/source", "--timeout=5m"])?;
+        let guide = fs::read_to_string(
+            checkout().join(format!("docs/recover-{}.md", source.profile.class)),
+        )?;
+        let steps: Vec<_> = markdown::blocks(&guide)
+            .filter(|it| it.0 == "sh")
+            .map(|it| it.1)
+            .collect();
+        let variables = format!(
+            "cd /tmp; export HOME=/tmp PATH=$PATH:/tmp STORE=/store RESTIC_ROOT=/store SECRET=/secret DATABASE={}/source",
+            scene.kubectl.namespace
+        );
+        toolbox.shell(&format!("{variables}\n{}", steps.join("\n")))?;
+        let count = toolbox.shell(&script(source, "count")?)?;
+        ensure!(count.trim() == "50", "{count} of 50 records were recovered");
+        Ok(())
+    })
+}
+
+fn script(source: &Database, command: &str) -> Result<String> {
+    let script = source
+        .profile
+        .script("archive")
+        .context("the image has no test/archive")?;
+    Ok(format!("set -- {command}\n{script}"))
+}
+
+/// Runs a test with a Protected Database that has ten records.
+fn with_source(
+    name: &str,
+    members: u32,
+    test: impl Fn(&Scene, &Database, &Toolbox) -> Result<()>,
+) -> Result<()> {
+    for profile in profiles()?
+        .iter()
+        .filter(|it| it.script("archive").is_some())
+    {
+        let Some(scene) = scene(&format!("archive-{name}-{}", profile.class))? else {
+            return Ok(());
+        };
+        let source = Database::new(&scene.kubectl, "source", profile);
+        let mut manifest = source.manifest(members);
+        manifest["spec"]["backup"] =
+            json!({"store": store::make(&scene.kubectl)?, "logArchive": true});
+        scene.kubectl.apply(&manifest.to_string())?;
+        source.wait_ready(members)?;
+        source.start_client(&scene.image("client")?)?;
+        source.wait_true("Protected")?;
+        source.write(1, 10)?;
+        test(&scene, &source, &Toolbox::start(&scene, &profile.class)?)?;
+        scene.clean_up()?;
+        store::remove(&scene.kubectl)?;
+    }
+    Ok(())
+}
+
+/// A pod with the engine's programs and the store's volume and Secret.
+struct Toolbox {
+    kubectl: Kubectl,
+    name: String,
+}
+
+impl Toolbox {
+    fn start(scene: &Scene, class: &str) -> Result<Self> {
+        let mut kubectl = scene.kubectl.clone();
+        let name = std::mem::replace(&mut kubectl.namespace, SYSTEM.to_owned());
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
+            "terminationGracePeriodSeconds": 0,
+            "securityContext": {"runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+            "containers": [{
+                "name": "tools", "image": scene.image(class)?, "command": ["sleep", "3600"],
+                "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+                "volumeMounts": (["store", "secret", "tmp"].map(|it| json!({"name": it, "mountPath": format!("/{it}")}))),
+            }],
+            "volumes": [
+                {"name": "store", "persistentVolumeClaim": {"claimName": name}},
+                {"name": "secret", "secret": {"secretName": name}},
+                {"name": "tmp", "emptyDir": {}},
+            ],
+        }});
+        kubectl.apply(&pod.to_string())?;
+        kubectl.run(&[
+            "wait",
+            "pod",
+            &name,
+            "--for=condition=Ready",
+            "--timeout=3m",
+        ])?;
+        Ok(Self { kubectl, name })
+    }
+
+    fn shell(&self, script: &str) -> Result<String> {
+        self.kubectl
+            .run(&["exec", &self.name, "--", "sh", "-ec", script])
+    }
+
+    fn install(&self, program: &Path, name: &str) -> Result<()> {
+        let script = format!("cat > /tmp/{name}; chmod +x /tmp/{name}");
+        let mut copy = self
+            .kubectl
+            .command(&["exec", "-i", &self.name, "--", "sh", "-ec", &script]);
+        ensure!(
+            copy.stdin(File::open(program)?).status()?.success(),
+            "cannot copy {name}"
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Toolbox {
+    fn drop(&mut self) {
+        drop(self.kubectl.run(&["delete", "pod", &self.name]));
+    }
+}
