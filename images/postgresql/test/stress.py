@@ -3,6 +3,7 @@
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from pathlib import Path
 
 import psycopg2
@@ -69,12 +70,16 @@ def hold(*sessions):
 
 
 def transactions():
-    """An old snapshot, and an open transaction that overflows the subtransaction cache."""
+    """An old snapshot, and an open transaction that overflows the subtransaction cache.
+
+    Both end after a minute: PostgreSQL opens no restarted standby for reads until then.
+    """
     nested, reader = connect(), connect()
     nested.execute("create table if not exists nested (number int)")
     nested.execute("begin;" + "savepoint s; insert into nested values (1);" * 100)
     reader.execute("begin isolation level repeatable read; select count(*) from records")
-    yield from hold(nested, reader)
+    yield from islice(hold(nested, reader), 60)
+    nested.execute("commit")
 
 
 def ddl():
