@@ -87,3 +87,17 @@ pub const UNLINK: &str = "backlot.dev/unlink";
 pub const INHERITED: &str = "backlot.dev/inherited";
 /// Annotation of a pod: hash of the pod defaults and pull Secret names that it was created with.
 pub const POD_DEFAULTS: &str = "backlot.dev/pod-defaults";
+/// Annotation of a staging Database: UID of the Operation that restores in place.
+pub const RESTORE_OPERATION: &str = "backlot.dev/restore-operation";
+/// Annotation of a Database whose `spec.restoreFrom` is done: UID of the resulting cluster.
+pub const RESTORED_CLUSTER: &str = "backlot.dev/restored-cluster";
+/// Annotation of an Operation or a Backup: the UID under which it ran, and its final status.
+pub const RECEIPT: &str = "backlot.dev/receipt";
+/// Annotation of a retained volume: an encrypted copy of the cluster's Secret.
+pub const ESCROW: &str = "backlot.dev/escrow";
+/// Annotation of a retained volume: a digest of the content of [`ESCROW`].
+pub const ESCROW_DIGEST: &str = "backlot.dev/escrow-digest";
+/// Annotation of a cluster's Secret: the namespace in which its link was recorded.
+pub const LINK_NAMESPACE: &str = "backlot.dev/link-namespace";
+/// Label of generated objects that hold addresses. Restored into another namespace, they would lead clients to the original.
+pub const EXCLUDE_FROM_BACKUP: &str = "velero.io/exclude-from-backup";

@@ -89,7 +89,8 @@ pub async fn connect(
     outcome
 }
 
-async fn started(api: &Api<Pod>, name: &str) -> Result<()> {
+/// Waits until a pod runs.
+pub async fn started(api: &Api<Pod>, name: &str) -> Result<()> {
     let mut trouble = None;
     for _ in 0..ATTEMPTS {
         let pod = api.get(name).await?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::{GroupStatus, MemberRecord, Revision};
+use backlot_api::database::{GroupStatus, MemberRecord, Revision, TakenRequest};
 use backlot_api::labels;
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::{Component, Founding, Manifest};
@@ -65,8 +65,9 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
         return Err(refuse(
             "VolumesOfAnotherCluster",
             format!(
-                "claim {claim} holds data of another cluster, and its Secret {secret_name} is gone \
-                 or another. Restore that Secret to take the data back, or delete the claim"
+                "claim {claim} holds data of another cluster, and its Secret {secret_name} is missing \
+                 or belongs to a different database. To keep the data, run kubectl backlot adopt {name}; \
+                 otherwise delete the claim"
             ),
         ));
     }
@@ -91,29 +92,15 @@ fn is_whole(
     cluster_uid: &str,
     record: Option<&FoundingRecord>,
 ) -> Result<(), Refusal> {
-    let is_founded = record.iter().flat_map(|it| &it.groups).any(|it| it.founded);
-    let secret = snapshot.objects.secret.as_ref();
-    let succeeds = secret.is_some_and(|it| annotation(it, labels::SET_ASIDE).is_some());
-    let is_unfinished = record.is_some_and(|it| it.unfinished);
-    let (what, then) = if succeeds && (!is_founded || is_unfinished) {
-        (
-            "a restore in place that did not end",
-            "take the old data back (docs/backup.md)",
-        )
-    } else if is_unfinished && origin::of(&snapshot.database).is_none() {
-        (
-            "a copy that is not whole, or was never masked",
-            "restore again",
-        )
-    } else {
+    if !record.is_some_and(|it| it.unfinished) || origin::of(&snapshot.database).is_some() {
         return Ok(());
-    };
+    }
     let (name, label) = (
         names::cluster_secret(&snapshot.database.name_any()),
         labels::CLUSTER_UID,
     );
     let message = format!(
-        "Secret {name} is of {what}. Delete it and the claims labelled {label}={cluster_uid}, then {then}"
+        "Secret {name} is of a copy that is not whole, or was never masked. Delete it and the claims labelled {label}={cluster_uid}, then restore again"
     );
     Err(refuse("RestoreInterrupted", message))
 }
@@ -268,7 +255,8 @@ fn members_left(
                 .iter()
                 .find(|member| member.ordinal == ordinal);
             known.cloned().unwrap_or_else(|| {
-                let name = names::member(&wanted.name, &wanted.manifest, name, shard, ordinal);
+                let name =
+                    names::member(&wanted.cluster_name, &wanted.manifest, name, shard, ordinal);
                 // The record may be from before the founder was done.
                 let founder = recorded.founder.iter().find(|it| it.member == name);
                 MemberRecord {
@@ -332,6 +320,13 @@ fn volumes<'a>(
     own.filter_map(|claim| label(claim, labels::ORDINAL)?.parse().ok())
 }
 
+/// The Operations that were executed, from the status or, if that was lost, from the founding record.
+pub(crate) fn requests(snapshot: &Snapshot, wanted: &Wanted) -> Vec<TakenRequest> {
+    let adopted = wanted.adopted.as_ref().map(|it| &it.requests);
+    let stored = snapshot.database.status.as_ref().map(|it| &it.requests);
+    adopted.or(stored).cloned().unwrap_or_default()
+}
+
 /// Keeps the founding record up to date. Founding waits for it.
 pub(crate) fn record(
     snapshot: &Snapshot,
@@ -359,6 +354,7 @@ pub(crate) fn record(
         image: image_of_all(groups).or_else(|| before.as_ref()?.image.clone()),
         class_version: Some(wanted.class_version.clone()),
         unfinished: founding_record::was_never_open(snapshot, &wanted.manifest),
+        requests: requests(snapshot, wanted),
     };
     let will_do = |before: &FoundingRecord| is_coming(groups) && before.is_as_good_as(&record);
     if before.as_ref() != Some(&record)

@@ -1,23 +1,22 @@
-//! The first half of a restore in place: the cluster is set aside, and the Database becomes another one that is
-//! not founded yet. Pods stop, then the Secret gets new keys, then status the new identity.
+//! The switch at the end of an in-place restore: the old cluster is set aside, and the Database takes over the cluster
+//! of its [staging Database](crate::staging). The old pods stop; then the Secret, the claims and the status are transferred.
 //!
-//! Invariants: no claim is touched; the old keys are in a Secret of their own before they are replaced;
-//! credentials stay.
+//! Invariants: no old claim is touched; the old keys are copied before they are replaced; credentials stay. Until the
+//! Secret is transferred, the switch is abandoned if the staged cluster is no longer intact.
 
 use backlot_api::protection::InPlace;
-use backlot_api::{Database, labels};
+use backlot_api::{Database, DatabaseStatus, labels};
 use kube::ResourceExt as _;
+use serde_json::json;
 
-use crate::origin::{cluster_uid, in_place};
-use crate::plan::{Plan, Succession, Write};
-use crate::reason::{paused, stuck, working};
-use crate::snapshot::{Snapshot, annotation, belongs_to, label};
-use crate::{deletion, names};
-
-/// The restore in place for which the present cluster has to go.
-pub(crate) fn due(database: &Database) -> Option<&InPlace> {
-    in_place(database).filter(|it| cluster_uid(database) == Some(&it.replaces))
-}
+use crate::build::Kind;
+use crate::cluster::comes_up;
+use crate::conditions::Conditions as _;
+use crate::origin::{RESTORING, pending_switch};
+use crate::plan::{Plan, Succession, Target, Write};
+use crate::reason::{Activity, paused, stuck, working};
+use crate::snapshot::{Counterpart, Snapshot, annotation, belongs_to, label};
+use crate::{deletion, final_archive, names, staging, stopping, validate};
 
 /// Whether an object is of a cluster that was set aside.
 pub(crate) fn has<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
@@ -28,37 +27,143 @@ pub(crate) fn has<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
     all.is_some_and(|all| all.split(',').any(|uid| Some(uid) == own))
 }
 
-/// Whether only status is left to be changed.
-pub(crate) fn is_done(snapshot: &Snapshot, restore: &InPlace) -> bool {
-    let secret = snapshot.objects.secret.as_ref();
-    secret.is_some_and(|secret| belongs_to(secret, &restore.cluster_uid))
+/// Whether a staged cluster is verified, stopped and intact.
+pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
+    let available = staged.database.find_condition("Available");
+    let mut claims = staged.claims.iter();
+    staging::is_verified(&staged.database)
+        && available.is_some_and(|it| it.reason == stopping::STOPPED)
+        && staged.database.metadata.deletion_timestamp.is_none()
+        && staged.secret.is_some()
+        && !staged.claims.is_empty()
+        && claims.all(|it| it.metadata.deletion_timestamp.is_none())
 }
 
-/// Plans one reconcile while a restore in place is [`due`].
+/// Whether the target of a staging Database is taking over its cluster. Its deletion must then wait.
+pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
+    let target = snapshot
+        .objects
+        .counterpart
+        .as_ref()
+        .map(|it| &*it.database);
+    let switch = target
+        .filter(|it| it.metadata.deletion_timestamp.is_none())
+        .and_then(pending_switch);
+    switch.is_some_and(|it| Some(&it.cluster_uid) == snapshot.database.metadata.uid.as_ref())
+}
+
+/// The next step of a switch.
+enum Phase<'a> {
+    TransferSecret(&'a Counterpart),
+    TransferClaims(&'a Counterpart),
+    TransferStatus(&'a Database),
+    Abandon,
+    /// The staging Database was removed by force after the Secret was transferred.
+    Interrupted,
+}
+
+fn phase<'a>(snapshot: &'a Snapshot, restore: &InPlace) -> Phase<'a> {
+    let uid = &restore.cluster_uid;
+    let staged = staging::of(snapshot).filter(|it| it.database.metadata.uid.as_ref() == Some(uid));
+    let secret = snapshot.objects.secret.as_ref();
+    match (staged, secret.is_some_and(|it| belongs_to(it, uid))) {
+        (Some(staged), false) if can_switch_to(staged) => Phase::TransferSecret(staged),
+        (_, false) => Phase::Abandon,
+        (Some(staged), true) if staged.claims.is_empty() => Phase::TransferStatus(&staged.database),
+        (Some(staged), true) => Phase::TransferClaims(staged),
+        (None, true) => Phase::Interrupted,
+    }
+}
+
+/// Plans one reconcile of a switch.
 pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
     let mut plan = Plan::untouched(snapshot);
-    let database = snapshot.database.name_any();
-    let name = names::cluster_secret(&database);
-    let secret = snapshot.objects.secret.as_ref();
-    let why = "the Database is restored in place";
-    let activity = if is_done(snapshot, restore) {
-        working("Restoring", "the old volumes are set aside".to_owned())
-    } else if snapshot.database.spec.paused {
-        paused("Paused", "spec.paused is set: the restore waits")
-    } else if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
-        let message = format!("Secret {name} is gone or another. Restore it from a backup");
-        stuck("SecretMissing", message)
-    } else if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, &mut plan) {
-        working("Restoring", left)
-    } else {
-        plan.writes.push(Write::Succession(Succession {
-            name,
-            copy: names::secret_aside(&database, &restore.cluster_uid),
-            old: restore.replaces.clone(),
-            new: restore.cluster_uid.clone(),
-        }));
-        working("Restoring", "the old keys are set aside".to_owned())
+    let activity = match phase(snapshot, restore) {
+        Phase::TransferSecret(staged) => transfer_secret(snapshot, restore, staged, &mut plan),
+        Phase::TransferClaims(staged) => {
+            let name = snapshot.database.name_any();
+            plan.writes
+                .extend(staged.claims.iter().map(|claim| Write::Patch {
+                    target: Target::of(Kind::Claim, claim),
+                    patch: json!({"metadata": {"labels": {labels::DATABASE: name}}}),
+                }));
+            working(RESTORING, "the restored volumes are being transferred")
+        }
+        Phase::TransferStatus(_) => working(RESTORING, "the restored members are starting"),
+        Phase::Abandon => working(
+            RESTORING,
+            "the restored cluster was deleted; the old members start again",
+        ),
+        Phase::Interrupted => stuck(
+            "RestoreInterrupted",
+            "the staging Database was removed during the switch. Go back to the old data (docs/backup.md)",
+        ),
     };
     plan.activities.push(activity);
     plan
+}
+
+/// Stops the old pods, then replaces the agents' keys and the founding record in the Secret.
+fn transfer_secret(
+    snapshot: &Snapshot,
+    restore: &InPlace,
+    staged: &Counterpart,
+    plan: &mut Plan,
+) -> Activity {
+    let database = snapshot.database.name_any();
+    let name = names::cluster_secret(&database);
+    let secret = snapshot.objects.secret.as_ref();
+    if snapshot.database.spec.paused {
+        return paused("Paused", "spec.paused is set: the restore waits");
+    }
+    if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
+        let message = format!(
+            "Secret {name} is missing or belongs to a different database. Restore it from a backup"
+        );
+        return stuck("SecretMissing", message);
+    }
+    if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.since.as_ref())
+        && final_archive::applies(&snapshot.database, &wanted.manifest)
+        && final_archive::is_pending(snapshot, since.0, plan)
+    {
+        return working(RESTORING, final_archive::WAITING);
+    }
+    let why = "the Database is restored in place";
+    if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
+        return working(RESTORING, left);
+    }
+    plan.writes.push(Write::Succession(Succession {
+        name,
+        copy: names::secret_aside(&database, &restore.cluster_uid),
+        staged: names::cluster_secret(&staged.database.name_any()),
+        old: restore.replaces.clone(),
+        new: restore.cluster_uid.clone(),
+    }));
+    working(RESTORING, "the old keys are being set aside")
+}
+
+/// Applies the end of a switch to the status.
+pub(crate) fn status(
+    snapshot: &Snapshot,
+    restore: &InPlace,
+    mut status: DatabaseStatus,
+) -> DatabaseStatus {
+    let backup = status.backup.get_or_insert_default();
+    match phase(snapshot, restore) {
+        Phase::Abandon => backup.in_place = None,
+        Phase::TransferStatus(staged) => {
+            let staged = staged.status.clone().unwrap_or_default();
+            backup.restored = staged.backup.and_then(|it| it.restored);
+            backup.last_verified_restore = None;
+            status.cluster_uid = Some(restore.cluster_uid.clone());
+            status.groups = staged.groups;
+            status.tls = staged.tls;
+            status.restart_ordered = None;
+            for group in &mut status.groups {
+                group.changes = group.members.iter().map(|it| comes_up(&it.name)).collect();
+            }
+        }
+        Phase::TransferSecret(_) | Phase::TransferClaims(_) | Phase::Interrupted => {}
+    }
+    status
 }

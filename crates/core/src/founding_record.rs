@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::{Founder, MemberRecord, Revision, UpgradeRecord};
+use backlot_api::database::{Founder, MemberRecord, Revision, TakenRequest, UpgradeRecord};
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
 use kube::ResourceExt;
@@ -31,6 +31,9 @@ pub struct FoundingRecord {
     /// The cluster is a copy that is not whole yet, or not masked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
+    /// Operations that must not be executed twice.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<TakenRequest>,
 }
 
 /// A group that is founded, or has a founder.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::adoption::has_older_volume;
 use crate::build::{self, Kind};
 use crate::cluster::Group;
-use crate::credentials::Record;
+use crate::credentials::{self, Record};
 use crate::keyring::Keyring;
 use crate::ledger::Ledger;
 use crate::link_record::LinkRecord;
@@ -23,7 +23,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, exposure, member_defaults, names, origin, pods, volumes};
+use crate::{aside, exposure, member_defaults, names, origin, pods, staging, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
 /// deletes it, never made anew over live data.
@@ -52,7 +52,7 @@ pub(crate) fn cluster_secret(
                 "SecretMissing",
                 format!(
                     "Secret {name} is gone. Members keep running; keys and passwords of live data \
-                     are never made anew. Restore it from a backup"
+                     are never made anew. Restore it with kubectl backlot adopt, or from a backup"
                 ),
             ));
         }
@@ -63,6 +63,7 @@ pub(crate) fn cluster_secret(
     let Some(mut order) = build::secret_order(objects.secret.as_deref(), wanted, names) else {
         return;
     };
+    order.inherited = inherited_credentials(snapshot);
     let may_have_data = is_founded
         || members
             .clone()
@@ -87,6 +88,14 @@ pub(crate) fn cluster_secret(
     if !order.members.is_empty() || !order.passwords.is_empty() {
         plan.writes.push(Write::ClusterSecret(order));
     }
+}
+
+/// The credentials that a staging Database shares with its target. Accounts and links stay with the target.
+fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
+    let all = staging::target_secret(snapshot).map(staging::credentials);
+    let mut entries = all.unwrap_or_default();
+    entries.retain(|key, _| key != Ledger::ENTRY && key != LinkRecord::ENTRY);
+    entries
 }
 
 /// Says so if the cluster's Secret has a keyring or a ledger that cannot be read. It is not taken for none: that would replace
@@ -151,7 +160,8 @@ pub(crate) fn common(
             least_available(group, next),
         ));
     }
-    let addresses = exposure::addresses(snapshot, wanted, next).filter(|_| is_open);
+    let addresses = exposure::addresses(snapshot, wanted, next)
+        .filter(|_| is_open && credentials::outdated(snapshot).is_none());
     if let (Some(secret), Some((inside, outside))) = (&objects.secret, addresses) {
         wants.extend(build::binding(wanted, &inside, outside.as_ref(), secret));
     }

@@ -12,7 +12,9 @@ use crate::reason::{Activity, stuck, working};
 pub const RESTORED: &str = "Restored";
 /// Its reason meanwhile.
 pub(crate) const RESTORING: &str = "Restoring";
-/// Its reason after a failure, until another try succeeds.
+/// Its reason after a failed attempt, until another one ends.
+pub(crate) const RETRYING: &str = "RestoreRetrying";
+/// Its reason when no further attempt is made, unless the spec is edited.
 pub(crate) const RESTORE_FAILED: &str = "RestoreFailed";
 /// Its reason when the data is there, and the engine calls it damaged.
 pub(crate) const VERIFICATION_FAILED: &str = "VerificationFailed";
@@ -28,11 +30,27 @@ pub(crate) fn cluster_uid(database: &Database) -> Option<&String> {
     database.status.as_ref()?.cluster_uid.as_ref()
 }
 
-/// What the present cluster begins with, if with a backup.
+/// The in-place restore that is replacing the present cluster.
+pub(crate) fn pending_switch(database: &Database) -> Option<&InPlace> {
+    in_place(database).filter(|it| cluster_uid(database) == Some(&it.replaces))
+}
+
+/// The in-place restore that produced the present cluster.
+pub(crate) fn completed_switch(database: &Database) -> Option<&InPlace> {
+    in_place(database).filter(|it| cluster_uid(database) == Some(&it.cluster_uid))
+}
+
+/// What the present cluster begins with, if this Database restores it.
 pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
-    let own = in_place(database).filter(|it| cluster_uid(database) == Some(&it.cluster_uid));
-    own.map(|it| &it.from)
-        .or(database.spec.restore_from.as_ref())
+    let from = database.spec.restore_from.as_ref();
+    from.filter(|_| completed_switch(database).is_none())
+}
+
+/// Whether the restore has failed for good with the current spec.
+pub(crate) fn has_failed(database: &Database) -> bool {
+    told(database).is_some_and(|it| {
+        it.reason == RESTORE_FAILED && it.observed_generation == database.metadata.generation
+    })
 }
 
 /// Whether the data that the cluster begins with is still on its way into the engine, which may listen already.
@@ -90,6 +108,7 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
 pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
     let (from, told) = (of(database)?, told(database));
     Some(match told.filter(|told| told.reason != RESTORING) {
+        Some(told) if told.reason == RETRYING => stuck(RETRYING, told.message.clone()),
         Some(told) => stuck(RESTORE_FAILED, told.message.clone()),
         None => working(
             RESTORING,

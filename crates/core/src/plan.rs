@@ -117,6 +117,8 @@ pub struct Succession {
     pub name: String,
     /// Name of the copy.
     pub copy: String,
+    /// Name of the staging Database's Secret, which has the new cluster's keys.
+    pub staged: String,
     /// UID of the cluster whose Secret it must be.
     pub old: String,
     /// UID of the new one.

@@ -126,6 +126,19 @@ pub struct Objects {
     pub quotas: Vec<Shared<DatabaseQuota>>,
     /// What the other Databases there take of them.
     pub taken_by_others: Footprint,
+    /// During an in-place restore: its staging Database or, for a staging Database, the target.
+    pub counterpart: Option<Counterpart>,
+}
+
+/// The other Database of an in-place restore.
+#[derive(Clone, Debug)]
+pub struct Counterpart {
+    /// The Database.
+    pub database: Shared<Database>,
+    /// Its cluster's Secret.
+    pub secret: Option<Shared<Secret>>,
+    /// Its claims.
+    pub claims: Vec<Shared<PersistentVolumeClaim>>,
 }
 
 impl Objects {

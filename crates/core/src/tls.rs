@@ -220,7 +220,7 @@ fn switch_at(keyring: &Keyring, tls: &WantedTls, trusted_since: Timestamp) -> Ti
 /// Those of a certificate that is made now.
 fn terms(snapshot: &Snapshot, wanted: &Wanted, tls: &WantedTls) -> Terms {
     let domain = &snapshot.operator.cluster_domain;
-    let mut names = names::certified(&wanted.name, &wanted.namespace, domain);
+    let mut names = names::certified(&wanted.cluster_name, &wanted.namespace, domain);
     let outside = wanted.exposure.iter();
     names.extend(outside.flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))));
     Terms {

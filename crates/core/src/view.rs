@@ -14,7 +14,7 @@ use crate::ledger::Ledger;
 use crate::link_record::LinkRecord;
 use crate::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::wanted::Wanted;
-use crate::{credentials, exposure, names, origin, protection};
+use crate::{credentials, escrow, exposure, names, origin, protection};
 
 /// The view without its number (`generation` is 0). It changes only when something changes that
 /// members must know.
@@ -34,7 +34,9 @@ pub fn view(
         operator_epoch: snapshot.operator.epoch,
         digest: String::new(),
         cluster_uid: wanted.cluster_uid.clone(),
-        cluster_name: wanted.name.clone(),
+        cluster_name: wanted.cluster_name.clone(),
+        namespace: Some(wanted.namespace.clone()),
+        hang_timeout_seconds: wanted.failover.hang_timeout_seconds,
         engine_name: wanted.engine_name.clone(),
         tls: keyring.as_ref().map(|it| it.view(stage)),
         accounts: ledger.accounts(),
@@ -44,6 +46,7 @@ pub fn view(
             || wanted.manifest.accounts.is_some())
         .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
         .flatten(),
+        recovery_key: secret.and_then(escrow::key),
         rotation: secret.and_then(credentials::view),
         monitor: snapshot.operator.monitor.clone(),
         members,
@@ -108,7 +111,7 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
                 numeric_id: wanted.manifest.ids(&group.component).min + record.ordinal,
                 name: names::dns(
                     &record.name,
-                    &wanted.name,
+                    &wanted.cluster_name,
                     &wanted.namespace,
                     &snapshot.operator.cluster_domain,
                 ),
@@ -156,7 +159,9 @@ fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {
         founder: group.founder.as_ref().map(|founder| founder.member.clone()),
         founded: group.founded,
         leader: group.leader.clone(),
-        lease_milliseconds: group.lease_milliseconds,
+        lease_milliseconds: group
+            .lease_milliseconds
+            .map(|_| wanted.failover.lease_milliseconds()),
         epoch: group.epoch,
         plan: Plan {
             current: u32::try_from(with(&[MemberState::Joined]).len()).unwrap_or(u32::MAX),

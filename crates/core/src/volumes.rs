@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use backlot_api::database::{Change, ChangeKind, DeletionPolicy, GroupStatus, MemberRecord};
-use backlot_api::{Shared, labels};
+use backlot_api::labels;
 use backlot_standard::request::MemberState;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
@@ -22,7 +22,7 @@ use crate::quantity::{self, show_bytes};
 use crate::reason::{Activity, paused, stuck, working};
 use crate::snapshot::{Snapshot, annotation, belongs_to, label};
 use crate::wanted::Wanted;
-use crate::{names, pods};
+use crate::{escrow, names, pods};
 
 /// Time that storage driver and kubelet have to enlarge a volume in use. Kubelets look once a minute.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(5);
@@ -72,26 +72,7 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
             asked
         })
     };
-    // After a restore in place the data needs the room that it had.
-    let is_predecessor = |claim: &&Shared<PersistentVolumeClaim>| {
-        !group.record.founded
-            && !belongs_to(*claim, &group.wanted.cluster_uid)
-            && label(*claim, labels::VOLUME) == Some(volume)
-    };
-    let before = group
-        .snapshot
-        .objects
-        .claims
-        .iter()
-        .filter(is_predecessor)
-        .filter_map(|claim| requested(claim));
-    let most = group
-        .record
-        .members
-        .iter()
-        .filter_map(needs)
-        .chain(before)
-        .max();
+    let most = group.record.members.iter().filter_map(needs).max();
     most.unwrap_or(0).min(growth.max).max(least)
 }
 
@@ -333,8 +314,14 @@ pub(crate) fn set_reclaim_policies(
         };
         // By the labels of its claim people find a volume that nobody claims any more, and claim it
         // again (docs/runbook.md).
-        if is_retained && !belongs_to(volume, cluster_uid) {
+        let is_labelled = belongs_to(volume, cluster_uid)
+            && label(volume, labels::DATABASE) == label(claim, labels::DATABASE);
+        if is_retained && !is_labelled {
             patch["metadata"]["labels"] = json!(claim.labels());
+        }
+        let escrow = is_retained.then(|| escrow::annotations(snapshot, volume));
+        for (key, value) in escrow.flatten().into_iter().flatten() {
+            patch["metadata"]["annotations"][key] = value;
         }
         if !patch.is_null() {
             plan.writes.push(Write::Patch {

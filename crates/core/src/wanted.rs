@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
 use backlot_api::database::{
-    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, IssuerRef, Placement, TlsMode,
+    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Failover, IssuerRef, Placement, TlsMode,
 };
 use backlot_api::database_quota::Footprint;
 use backlot_api::metadata::InheritedMetadata;
@@ -23,6 +23,8 @@ pub use crate::rotation::Schedule;
 pub struct Wanted {
     /// Name of the Database.
     pub name: String,
+    /// The name that members are named after. It differs from `name` only for a staging Database.
+    pub cluster_name: String,
     /// Its namespace.
     pub namespace: String,
     /// Its class.
@@ -65,6 +67,8 @@ pub struct Wanted {
     pub growth: Option<Growth>,
     /// When edits are carried out.
     pub policy: ChangePolicy,
+    /// Timeouts of failure detection.
+    pub failover: Failover,
     /// Who may mount a volume.
     pub access_mode: AccessMode,
     /// What becomes of volumes.

@@ -12,7 +12,7 @@ use backlot_api::{Database, Operation};
 use backlot_core::acts::{self, Facts, Request};
 use backlot_core::health::Source;
 use backlot_core::snapshot::Snapshot;
-use backlot_core::validate;
+use backlot_core::{receipt, validate};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes::WriteOutcome;
@@ -21,7 +21,7 @@ use jiff::Timestamp;
 use crate::agents::Agents;
 use crate::context::Operator;
 use crate::questions;
-use crate::status;
+use crate::{receipts, status};
 
 /// Pause before an act that is not over is looked at again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -29,6 +29,11 @@ const AGAIN: Duration = Duration::from_secs(1);
 const PROOF: Duration = Duration::from_secs(5);
 /// Rounds of questions for one step.
 const ROUNDS: usize = 3;
+
+/// Whether this controller has work to do for an Operation. Restores are the work of `protection`.
+fn is_open(operation: &Operation) -> bool {
+    !operation.is_over() && operation.spec.restore.is_none() && !receipt::awaits_status(operation)
+}
 
 /// The controller of Operations.
 pub struct Acts<A> {
@@ -89,6 +94,11 @@ impl<A: Agents> Controller for Acts<A> {
     type Error = Box<kube::Error>;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
+        if let Some(operation) = self.operator.caches.operations.get(key)
+            && Box::pin(receipts::sync(&self.operator.client, &*operation)).await?
+        {
+            return Ok(Some(AGAIN));
+        }
         let result = Box::pin(self.advance(key, epoch)).await;
         let operation = self.operator.caches.operations.get(key);
         if let Some(operation) = operation.filter(|it| it.spec.restore.is_none()) {
@@ -104,9 +114,7 @@ impl<A: Agents> Acts<A> {
     async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let operator = &self.operator;
         let operation = operator.caches.operations.get(key);
-        // Restores are the work of `protection`.
-        let Some(operation) = operation.filter(|it| !it.is_over() && it.spec.restore.is_none())
-        else {
+        let Some(operation) = operation.filter(|it| is_open(it)) else {
             self.trouble(key, |troubles| drop(troubles.remove(key)));
             return Ok(None);
         };

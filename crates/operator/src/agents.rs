@@ -404,6 +404,7 @@ mod tests {
             name: "orders-cluster".into(),
             cluster_uid: "u".into(),
             other_keys: false,
+            inherited: std::collections::BTreeMap::new(),
             is_new: true,
             members: vec![],
             labels: Value::Null,

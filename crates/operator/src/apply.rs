@@ -10,6 +10,7 @@ use backlot_core::keyring::{Keyring, Order};
 use backlot_core::plan::{Activity, Succession, Target, Write, stuck};
 use backlot_core::platform::Platform;
 use backlot_core::snapshot::{annotation, belongs_to};
+use backlot_core::{credentials, names, staging};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::errors::describe;
 use backlot_kubeio::item::Item;
@@ -137,9 +138,9 @@ impl Writer {
             Write::Patch { target, patch } if target.kind == Kind::Database => {
                 // Its status was written since it was observed, by ourselves.
                 let target = Target::of(Kind::Database, database);
-                self.patch(&key, &target, patch).await
+                self.patch(database, &target, patch).await
             }
-            Write::Patch { target, patch } => self.patch(&key, target, patch).await,
+            Write::Patch { target, patch } => self.patch(database, target, patch).await,
             Write::Resize { target, resources } => self.resize(&key, target, resources).await,
             Write::Delete { target, why } => self.delete(database, target, why).await,
         }
@@ -160,7 +161,7 @@ impl Writer {
                     .map_err(PkiError::from)?
                     .serialize_pem();
                 let patch = json!({"data": {Keyring::REQUESTED_KEY: BASE64.encode(new)}});
-                return self.patch(&key, target, &patch).await;
+                return self.patch(database, target, &patch).await;
             }
             (Some(issuer), Some(own)) => {
                 let request =
@@ -176,7 +177,7 @@ impl Writer {
         tracing::info!(database = %key, step = ?order.step, "keys for TLS");
         let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
         let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
-        self.patch(&key, target, &patch).await?;
+        self.patch(database, target, &patch).await?;
         if let Some(request) = request {
             request.withdraw().await?;
         }
@@ -234,8 +235,23 @@ impl Writer {
         }
     }
 
-    async fn patch(&self, key: &Key, target: &Target, patch: &Value) -> Result<(), ApplyError> {
-        let mut patch = patch.clone();
+    async fn patch(
+        &self,
+        database: &Database,
+        target: &Target,
+        patch: &Value,
+    ) -> Result<(), ApplyError> {
+        let (key, mut patch) = (&Key::of(database), patch.clone());
+        if target.name == names::cluster_secret(&key.name) && patch["data"].is_object() {
+            let serial = credentials::serial(&self.secret(&key.namespace, &target.name).await?.0);
+            // Changes of an outdated copy would eventually make it look current.
+            if serial < database.status.as_ref().and_then(|it| it.secret_serial) {
+                let (kind, name) = (Kind::Secret, target.name.clone());
+                return Err(ApplyError::Stale { kind, name });
+            }
+            let next = serial.unwrap_or(0).saturating_add(1).to_string();
+            patch["data"][credentials::SERIAL] = json!(BASE64.encode(next));
+        }
         patch["metadata"]["uid"] = json!(target.uid);
         patch["metadata"]["resourceVersion"] = json!(target.resource_version);
         self.merge(key, target.kind, &target.name, &patch).await
@@ -350,7 +366,8 @@ impl Writer {
     ) -> Result<(), ApplyError> {
         let namespace = database.namespace().unwrap_or_default();
         if order.is_new {
-            let data = encode(pki::fill(order, &BTreeMap::new())?);
+            let mut data = encode(pki::fill(order, &BTreeMap::new())?);
+            data.extend(encode(order.inherited.clone()));
             let object = build::cluster_secret(&namespace, &order.labels, &order.name, &data);
             return self.create(database, &object).await;
         }
@@ -358,11 +375,7 @@ impl Writer {
         let mut data = pki::fill(order, &present)?;
         data.retain(|key, _| !present.contains_key(key));
         let patch = json!({"data": encode(data)});
-        let key = Key {
-            namespace,
-            name: database.name_any(),
-        };
-        self.patch(&key, &Target::of(Kind::Secret, &live), &patch)
+        self.patch(database, &Target::of(Kind::Secret, &live), &patch)
             .await
     }
 
@@ -388,11 +401,13 @@ impl Writer {
         let Succession {
             name,
             copy,
+            staged,
             old,
             new,
         } = succession;
         let (live, present) = self.secret(&key.namespace, name).await?;
-        if !belongs_to(&live, old) {
+        let (staged, mut entries) = self.secret(&key.namespace, staged).await?;
+        if !belongs_to(&live, old) || !belongs_to(&staged, new) {
             return Ok(());
         }
         let mut renamed = live.clone();
@@ -408,14 +423,16 @@ impl Writer {
             return Err(ApplyError::NameTaken { kind, name });
         }
         let mut data: BTreeMap<_, _> = present.keys().map(|key| (key.clone(), None)).collect();
-        let entries = encode(pki::succeed(new, &present)?).into_iter();
+        entries.extend(staging::credentials(&live));
+        let entries = encode(entries).into_iter();
         data.extend(entries.map(|(key, value)| (key, Some(value))));
         let earlier = annotation(&live, labels::SET_ASIDE);
         let aside = earlier.map_or(old.clone(), |earlier| format!("{earlier},{old}"));
-        let annotations = json!({labels::FOUNDED: null, labels::SET_ASIDE: aside});
+        let record = annotation(&staged, labels::FOUNDED);
+        let annotations = json!({labels::FOUNDED: record, labels::SET_ASIDE: aside});
         let metadata = json!({"labels": {labels::CLUSTER_UID: new}, "annotations": annotations});
         let patch = json!({"metadata": metadata, "data": data});
-        self.patch(key, &Target::of(Kind::Secret, &live), &patch)
+        self.patch(database, &Target::of(Kind::Secret, &live), &patch)
             .await
     }
 }

@@ -12,7 +12,7 @@ use backlot_api::{
 };
 use backlot_core::health::{Conditions as _, is_rejection};
 use backlot_core::snapshot::{belongs_to, label};
-use backlot_core::{accounts, class, names, origin, platform, pods};
+use backlot_core::{accounts, class, names, origin, platform, pods, staging};
 use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_same_but_version};
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
@@ -255,11 +255,18 @@ impl Caches {
 
     /// Claims of a Database's members. Anybody can put its labels on another one.
     pub fn claims_of(&self, key: &Key) -> Vec<Arc<PersistentVolumeClaim>> {
+        let database = self.databases.get(key);
+        let prefix = database.as_deref().and_then(staging::target);
         let mut claims = self.claims.group(key);
         claims.retain(|claim| {
             let label = |name| label(&**claim, name).unwrap_or_default();
             let (component, volume) = (label(labels::COMPONENT), label(labels::VOLUME));
-            names::is_claim(&claim.name_any(), &key.name, component, volume)
+            names::is_claim(
+                &claim.name_any(),
+                prefix.unwrap_or(&key.name),
+                component,
+                volume,
+            )
         });
         claims
     }
@@ -337,7 +344,6 @@ pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool 
 /// its containers wait for. Everything else would be news that means nothing.
 fn slim_pod(pod: &mut Pod) {
     keep_own_annotations(pod);
-    pod.metadata.owner_references = None;
     if pods::revision(pod) == pods::BETWEEN_REVISIONS {
         // While it is resized its resources are read, too.
         return;
@@ -397,7 +403,8 @@ fn slim_volume(volume: &mut PersistentVolume) {
     keep_own_annotations(volume);
     volume
         .labels_mut()
-        .retain(|key, _| key == labels::CLUSTER_UID);
+        .retain(|key, _| key == labels::CLUSTER_UID || key == labels::DATABASE);
+    volume.annotations_mut().remove(labels::ESCROW);
     volume.status = None;
     volume.spec = volume.spec.take().map(|spec| PersistentVolumeSpec {
         persistent_volume_reclaim_policy: spec.persistent_volume_reclaim_policy,

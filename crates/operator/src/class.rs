@@ -388,6 +388,7 @@ async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
         name: IDENTITY.to_owned(),
         cluster_uid: UID.to_owned(),
         other_keys: false,
+        inherited: BTreeMap::new(),
         is_new: true,
         members: vec![UID.to_owned()],
         labels: Value::Null,

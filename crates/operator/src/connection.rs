@@ -136,11 +136,17 @@ impl Identity {
             entry(pki::CA_CERTIFICATE)?,
             entry(pki::OPERATOR_CERTIFICATE)?,
             entry(pki::OPERATOR_KEY)?,
+            secret.metadata.namespace.as_deref(),
         )
     }
 
-    /// Makes an identity from PEM: CA, own certificate, own key.
-    fn new(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, String> {
+    /// Makes an identity from PEM: CA, own certificate, own key. It reaches only agents in `namespace`.
+    fn new(
+        ca: &[u8],
+        certificate: &[u8],
+        key: &[u8],
+        namespace: Option<&str>,
+    ) -> Result<Self, String> {
         let mut roots = rustls::RootCertStore::empty();
         for ca in CertificateDer::pem_slice_iter(ca) {
             roots
@@ -160,6 +166,9 @@ impl Identity {
             .map_err(|error| error.to_string())?;
         // What it would remember of each member takes more memory than the member's watch.
         config.resumption = rustls::client::Resumption::disabled();
+        config
+            .alpn_protocols
+            .extend(namespace.map(backlot_standard::layout::agent_protocol));
         Ok(Self {
             config: Arc::new(config),
         })

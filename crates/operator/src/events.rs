@@ -2,6 +2,7 @@
 //! obstacle is told once in a while, because what is tried again and again fails again and again.
 
 use backlot_api::Database;
+use backlot_api::database::Disruption;
 use backlot_core::names;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::events::News;
@@ -31,6 +32,23 @@ fn nearly_full(database: &Database) -> Option<&str> {
 fn new_mark(before: &Database, database: &Database) -> Option<News> {
     let full = nearly_full(database)?;
     (nearly_full(before) != Some(full)).then(|| news(true, NEARLY_FULL, full))
+}
+
+/// Events for new warnings from the image, and for the risks of a leader that has lost its role.
+fn image_warnings(before: &Database, database: &Database) -> Vec<News> {
+    let (Some(old), Some(new)) = (&before.status, &database.status) else {
+        return vec![];
+    };
+    let added = new.warnings.iter().filter(|it| !old.warnings.contains(it));
+    let added = added.map(|it| format!("{} ({}): {}", it.member, it.verb, it.message));
+    let former_leader = old.leader.as_ref().filter(|_| old.leader != new.leader);
+    let triggered = old.warnings.iter().filter(|it| {
+        it.applies_to == Some(Disruption::LeaderChange) && former_leader == Some(&it.member)
+    });
+    let triggered =
+        triggered.map(|it| format!("{} is no longer the leader: {}", it.member, it.message));
+    let notes = added.chain(triggered);
+    notes.map(|it| news(true, "ImageWarning", &it)).collect()
 }
 
 fn news(is_warning: bool, reason: &str, note: &str) -> News {
@@ -74,10 +92,10 @@ pub(crate) async fn tell<A>(
             _ => {}
         }
     }
-    let mark = new_mark(before, database);
-    all.extend(
-        mark.filter(|mark| operator.memory(key, |memory| memory.warnings.is_due(&mark.note))),
-    );
+    let mut warnings = image_warnings(before, database);
+    warnings.extend(new_mark(before, database));
+    warnings.retain(|it| operator.memory(key, |memory| memory.warnings.is_due(&it.note)));
+    all.extend(warnings);
     for news in all {
         let object = database.object_ref(&());
         operator.events.publish(&object, news).await;
@@ -114,6 +132,29 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_image_warning_is_published_when_it_appears_and_when_it_takes_effect() {
+        let risk = json!({"member": "db-0", "verb": "health", "message": "slot a is lost", "appliesTo": "leaderChange"});
+        let history = [
+            json!({"leader": "db-0"}),
+            json!({"leader": "db-0", "warnings": [risk]}),
+            json!({"leader": "db-0", "warnings": [risk]}),
+            json!({"leader": "db-1"}),
+        ]
+        .map(|status| json!({"metadata": {}, "spec": {"class": "acme"}, "status": status}))
+        .map(|database| serde_json::from_value::<Database>(database).unwrap());
+        let events = history
+            .windows(2)
+            .flat_map(|it| image_warnings(&it[0], &it[1]));
+        assert_eq!(
+            events.map(|it| it.note).collect::<Vec<_>>(),
+            [
+                "db-0 (health): slot a is lost",
+                "db-0 is no longer the leader: slot a is lost"
+            ]
+        );
+    }
 
     #[test]
     fn a_volume_that_fills_up_is_told_once_at_each_mark() {

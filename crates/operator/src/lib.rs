@@ -40,6 +40,7 @@ mod protection_outcomes;
 mod questions;
 mod queues;
 mod quota;
+mod receipts;
 mod record;
 mod reservations;
 mod run;

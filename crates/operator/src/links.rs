@@ -123,7 +123,10 @@ impl<A: Agents> Links<A> {
 
 async fn store(api: &Api<Secret>, secret: &Secret, record: &LinkRecord) -> kube::Result<Secret> {
     let text = ByteString(serde_json::to_vec(record).map_err(kube::Error::SerdeError)?);
-    let metadata = json!({"resourceVersion": secret.resource_version()});
+    let metadata = json!({
+        "resourceVersion": secret.resource_version(),
+        "annotations": {backlot_api::labels::LINK_NAMESPACE: secret.namespace()},
+    });
     let patch = Patch::Merge(json!({"metadata": metadata, "data": {LinkRecord::ENTRY: text}}));
     api.patch(&secret.name_any(), &PatchParams::default(), &patch)
         .await

@@ -133,22 +133,6 @@ pub fn fill(
     Ok(entries)
 }
 
-/// The entries of a Secret that goes to a new cluster: its credentials, and new keys.
-pub fn succeed(
-    cluster_uid: &str,
-    present: &BTreeMap<String, Vec<u8>>,
-) -> Result<BTreeMap<String, Vec<u8>>, PkiError> {
-    let order = SecretOrder {
-        cluster_uid: cluster_uid.to_owned(),
-        is_new: true,
-        ..SecretOrder::default()
-    };
-    let mut entries = present.clone();
-    entries.retain(|key, _| key.starts_with("secret."));
-    entries.extend(fill(&order, &BTreeMap::new())?);
-    Ok(entries)
-}
-
 fn text(entries: &BTreeMap<String, Vec<u8>>, key: &str) -> Result<String, PkiError> {
     entries
         .get(key)
@@ -232,6 +216,7 @@ mod tests {
             name: "orders-cluster".into(),
             cluster_uid: "uid-1".into(),
             other_keys: false,
+            inherited: BTreeMap::new(),
             is_new: true,
             members: vec!["orders-0".into()],
             labels: serde_json::Value::Null,
@@ -297,6 +282,7 @@ mod tests {
             name: "x".into(),
             cluster_uid: "u".into(),
             other_keys: false,
+            inherited: BTreeMap::new(),
             is_new: false,
             members: vec!["x-0".into()],
             labels: serde_json::Value::Null,

@@ -3,9 +3,9 @@
 use backlot_api::job::Task;
 use backlot_api::{Database, Operation};
 use backlot_core::health::Source;
-use backlot_core::names;
 use backlot_core::protection::mover::Work;
 use backlot_core::protection::{Act, wants_archive};
+use backlot_core::{names, staging};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::writes::WriteOutcome;
 use kube::ResourceExt as _;
@@ -101,6 +101,7 @@ fn is_for(act: &Act, uid: Option<String>) -> bool {
     match act {
         Act::Record(backup) => backup.uid() == uid,
         Act::Answer(operation) => operation.uid() == uid,
+        Act::Try(database) => uid.is_some() && staging::operation(database) == uid.as_deref(),
         Act::Start(mover) => uid.is_some_and(|uid| mover.job.ends_with(&uid)),
         _ => false,
     }

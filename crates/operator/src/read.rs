@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::{Database, Shared, labels};
 use backlot_core::class::{self, Recorded};
-use backlot_core::names;
-use backlot_core::snapshot::{Answers, Objects, Snapshot, belongs_to, label};
+use backlot_core::snapshot::{Answers, Counterpart, Objects, Snapshot, belongs_to, label};
+use backlot_core::{names, staging};
 use backlot_kubeio::cache::{Cache, FirstList, Key};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -19,6 +19,32 @@ use crate::context::Operator;
 const MOST_LOST: usize = 8;
 
 impl Caches {
+    /// The other Database of an in-place restore.
+    fn counterpart(&self, database: &Database) -> Option<Counterpart> {
+        let key = |name| Key {
+            name,
+            ..Key::of(database)
+        };
+        let name = staging::target(database).map_or_else(|| staging::name(database), str::to_owned);
+        let other = self.databases.get(&key(name.clone()))?;
+        (staging::is_pair(database, &other) || staging::is_pair(&other, database)).then(|| {
+            Counterpart {
+                secret: self
+                    .secrets
+                    .group(&key(name.clone()))
+                    .into_iter()
+                    .find(|it| it.name_any() == names::cluster_secret(&name))
+                    .map(Shared::from),
+                claims: self
+                    .claims_of(&key(name))
+                    .into_iter()
+                    .map(Shared::from)
+                    .collect(),
+                database: other.into(),
+            }
+        })
+    }
+
     fn objects(&self, key: &Key) -> Objects {
         fn of<K: kube::Resource + Clone>(cache: &Cache<K>, key: &Key) -> Vec<Shared<K>> {
             cache.group(key).into_iter().map(Shared::from).collect()
@@ -73,7 +99,11 @@ impl<A: Agents> Operator<A> {
     /// at its members.
     pub fn snapshot(&self, key: &Key, epoch: u64) -> Option<Snapshot> {
         let database = (*self.caches.databases.get(key)?).clone();
-        let objects = self.caches.objects(key);
+        // The counterpart is read first, so that a claim that is being transferred is seen at least once.
+        let objects = Objects {
+            counterpart: self.caches.counterpart(&database),
+            ..self.caches.objects(key)
+        };
         if let Some(access) = access(&objects) {
             self.agents.follow(key, &access);
         }

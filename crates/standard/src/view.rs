@@ -33,6 +33,12 @@ pub struct ClusterView {
     pub cluster_uid: String,
     /// Name of the Database.
     pub cluster_name: String,
+    /// Namespace of the Database. An agent in another namespace refuses the view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// How long a volume or an engine may hang before other members take over; 30 when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hang_timeout_seconds: Option<u32>,
     /// Immutable name for the engine.
     pub engine_name: String,
     /// Groups of every component.
@@ -62,6 +68,9 @@ pub struct ClusterView {
     /// Keys and passwords of these three.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
+    /// Key of the copy of the cluster's Secret on retained volumes. Agents only store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<String>,
     /// The step of a rotation that members are to confirm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationView>,

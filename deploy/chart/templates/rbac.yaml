@@ -10,6 +10,10 @@ Backlot's label only; what it writes is narrowed further by admission.yaml. */ -
 - apiGroups: [backlot.dev]
   resources: [backups]
   verbs: [list, watch, create, delete]
+# For the annotation backlot.dev/receipt.
+- apiGroups: [backlot.dev]
+  resources: [backups, operations]
+  verbs: [patch]
 - apiGroups: [snapshot.storage.k8s.io]
   resources: [volumesnapshots]
   verbs: [list, watch, create, patch, delete]

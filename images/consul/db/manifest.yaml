@@ -39,7 +39,9 @@ startup: {maxSeconds: 600}
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [1]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}
-backup: {methods: [{name: snapshot, from: follower, consistency: exact, containsSecrets: true}]}
+backup:
+  methods: [{name: snapshot, from: follower, consistency: exact, containsSecrets: true}]
+  restoreSpaceFactor: 4
 verbs:
   # Consul ends when it has left, and the verb goes on.
   leave: {engine: any}

@@ -36,7 +36,9 @@ startup: {maxSeconds: 1800}
 stop: {sequence: [{signal: SIGTERM, seconds: 300}]}
 security: {uid: 1000, scratch: [/tmp]}
 poll: {seconds: 20} # more often would take over 1 % of a slow core
-backup: {methods: [{name: cbbackupmgr, consistency: perShard, containsSecrets: false}]}
+backup:
+  methods: [{name: cbbackupmgr, consistency: perShard, containsSecrets: false}]
+  restoreSpaceFactor: 2
 verbs:
   found: {engine: running, timeoutSeconds: 86400, long: true} # It may load a backup.
   join: {timeoutSeconds: 90}

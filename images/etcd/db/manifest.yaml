@@ -57,7 +57,9 @@ startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 security: {uid: 10001}
 # Secrets: the hashes of the users' passwords.
-backup: {methods: [{name: snapshot, consistency: exact, containsSecrets: true}]}
+backup:
+  methods: [{name: snapshot, consistency: exact, containsSecrets: true}]
+  restoreSpaceFactor: 2
 verbs:
   found: {timeoutSeconds: 900} # It may have to load a backup.
   link-seed: {engine: running}

@@ -71,7 +71,9 @@ startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}]}
 security: {uid: 10001}
 # A shard is a queue or a stream.
-backup: {methods: [{name: messages, consistency: perShard, containsSecrets: false}]}
+backup:
+  methods: [{name: messages, consistency: perShard, containsSecrets: false}]
+  restoreSpaceFactor: 2
 verbs: {found: {engine: running, long: true}, pre-stop: {timeoutSeconds: 60}}
 links:
   peer: {mechanism: exchange federation, port: 5673, lagUnit: messages, selects: exchanges}

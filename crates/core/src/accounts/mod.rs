@@ -22,7 +22,7 @@ use crate::plan::{Target, Write};
 use crate::reason::{Refusal, ready, refuse};
 use crate::snapshot::{Snapshot, named};
 use crate::wanted::Wanted;
-use crate::{exposure, gates, names, objects};
+use crate::{credentials, exposure, gates, names, objects};
 pub use lent::slim_lent;
 
 /// What decisions about the accounts of one Database may use.
@@ -66,7 +66,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
         .snapshot
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
-    if let Some(why) = objects::unreadable(secret) {
+    if let Some(why) = objects::unreadable(secret).or_else(|| credentials::outdated(snapshot?)) {
         return tell_all(facts, &refuse(why.reason, why.message));
     }
     let stored = Ledger::of(secret);

@@ -58,7 +58,12 @@ impl Addresses {
     /// Those inside Kubernetes.
     pub fn inside(wanted: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
         let (name, namespace, port) = (&wanted.name, &wanted.namespace, wanted.bound_port()?.port);
-        let dns = |member: &&str| (names::dns(member, name, namespace, cluster_domain), port);
+        let dns = |member: &&str| {
+            (
+                names::dns(member, &wanted.cluster_name, namespace, cluster_domain),
+                port,
+            )
+        };
         Some(Self {
             host: (
                 names::service_dns(&names::service(name), namespace, cluster_domain),
@@ -97,8 +102,10 @@ pub(crate) fn binding_of(
             data.insert(format!("{EXTERNAL}{key}"), value);
         }
     }
+    let mut metadata = meta(wanted);
+    metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
     let body = json!({
-        "metadata": meta(wanted),
+        "metadata": metadata,
         "type": format!("servicebinding.io/{}", wanted.manifest.binding.kind),
         "data": data,
     });

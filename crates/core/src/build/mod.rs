@@ -28,7 +28,7 @@ pub(crate) use secret::empty_order;
 pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
 pub use service::{Endpoint, budget, services, slice};
 pub(crate) use service::{door, has_leader, member_service, tls_route};
-pub use volume::claim;
+pub use volume::{claim, claim_for_volume};
 
 /// Kinds of objects that the operator writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,7 +181,7 @@ fn member_labels(wanted: &Wanted, component: &str, shard: u32, ordinal: u32) -> 
     labels
 }
 
-fn owner(wanted: &Wanted) -> Value {
+pub(crate) fn owner(wanted: &Wanted) -> Value {
     json!([{
         "apiVersion": "backlot.dev/v1alpha1",
         "kind": "Database",

@@ -81,7 +81,7 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
     };
     let name = &member.name;
     let mut labels = member_labels(wanted, &component.declared.name, of.shard, member.ordinal);
-    labels[INSTANCE] = json!(wanted.name);
+    labels[INSTANCE] = json!(wanted.cluster_name);
     labels[VERSION] = json!(wanted.manifest.version);
     labels[REVISION] = json!(number.to_string());
     let resources = resources(of.revision);
@@ -94,7 +94,7 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         },
         "spec": {
             "hostname": name,
-            "subdomain": names::members_service(&wanted.name),
+            "subdomain": names::members_service(&wanted.cluster_name),
             "restartPolicy": "Always",
             "terminationGracePeriodSeconds": grace_seconds(wanted),
             "initContainers": [install(&of.operator.agent_image, &resources)],
@@ -187,6 +187,7 @@ fn engine(
         json!({"name": env::MEMBER, "value": of.member.name}),
         json!({"name": env::DATABASE, "value": wanted.name}),
         json!({"name": env::CLUSTER_UID, "value": wanted.cluster_uid}),
+        json!({"name": env::NAMESPACE, "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}}),
         json!({"name": env::POD_IP, "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}),
         json!({"name": env::MEMORY_LIMIT, "valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1"}}}),
     ];
@@ -297,6 +298,8 @@ fn volumes(wanted: &Wanted, component: &WantedComponent, member: &str) -> Vec<Va
     }
     let shared = wanted.manifest.security.shared_memory_bytes;
     if shared > 0 {
+        // Only pages in use count against the memory limit.
+        let shared = shared.max(component.memory_bytes);
         volumes
             .push(json!({"name": "shared-memory", "emptyDir": {"medium": "Memory", "sizeLimit": shared.to_string()}}));
     }

@@ -32,6 +32,8 @@ pub struct SecretOrder {
     pub labels: Value,
     /// Credentials to generate, by name.
     pub passwords: BTreeMap<String, Generate>,
+    /// Entries that a new Secret gets instead of generated ones.
+    pub inherited: BTreeMap<String, Vec<u8>>,
 }
 
 /// Key of a generated credential.

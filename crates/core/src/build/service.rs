@@ -1,7 +1,9 @@
 //! Services, endpoint slices of routes, disruption budgets.
 
 use backlot_api::database::{GroupStatus, MemberRecord};
-use backlot_api::labels::{CLUSTER_UID, COMPONENT, MANAGED_BY_VALUE, ORDINAL, ROUTE_EPOCH, SHARD};
+use backlot_api::labels::{
+    CLUSTER_UID, COMPONENT, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL, ROUTE_EPOCH, SHARD,
+};
 use backlot_standard::layout::DOOR_PORT;
 use backlot_standard::manifest::{Leadership, PortPurpose};
 use serde_json::{Value, json};
@@ -15,8 +17,13 @@ use crate::wanted::{Wanted, WantedComponent};
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 
 /// Every Service of a Database: members' names, and one or two for applications, which lead somewhere only if it
-/// `is_open` to them.
-pub fn services(wanted: &Wanted, is_open: bool) -> Vec<Object> {
+/// `is_open` to them. While it `has_staging`, the members of the staging Database get their DNS names here too.
+pub fn services(wanted: &Wanted, is_open: bool, has_staging: bool) -> Vec<Object> {
+    let members = if has_staging {
+        json!({MANAGED_BY: MANAGED_BY_VALUE, INSTANCE: wanted.name})
+    } else {
+        json!({CLUSTER_UID: wanted.cluster_uid})
+    };
     let ports = ports(wanted);
     let mut services = vec![Object::new(
         Kind::Service,
@@ -26,7 +33,7 @@ pub fn services(wanted: &Wanted, is_open: bool) -> Vec<Object> {
             "spec": {
                 "clusterIP": "None",
                 "publishNotReadyAddresses": true,
-                "selector": {CLUSTER_UID: wanted.cluster_uid},
+                "selector": members,
                 "ports": all_ports(wanted),
             },
         }),
@@ -153,6 +160,7 @@ pub fn slice(
     let mut metadata = meta(wanted);
     metadata["labels"]["kubernetes.io/service-name"] = json!(service);
     metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = json!(MANAGED_BY_VALUE);
+    metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
     metadata["annotations"] = json!({ROUTE_EPOCH: epoch});
 
     let endpoints: Vec<_> = endpoints

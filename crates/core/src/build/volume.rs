@@ -3,7 +3,8 @@
 
 use backlot_api::database::MemberRecord;
 use backlot_api::labels::VOLUME;
-use serde_json::json;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use serde_json::{Value, json};
 
 use super::{Kind, Object, lasting_meta, member_labels};
 use crate::wanted::{Wanted, WantedComponent};
@@ -30,4 +31,20 @@ pub fn claim(
         body["spec"]["storageClassName"] = json!(class);
     }
     Object::new(Kind::Claim, name, body)
+}
+
+/// The claim that a retained volume had.
+pub fn claim_for_volume(volume: &PersistentVolume) -> Value {
+    let spec = volume.spec.clone().unwrap_or_default();
+    let claim = spec.claim_ref.unwrap_or_default();
+    let body = json!({
+        "metadata": lasting_meta(&claim.namespace.unwrap_or_default(), &json!(volume.metadata.labels)),
+        "spec": {
+            "volumeName": volume.metadata.name,
+            "storageClassName": spec.storage_class_name.unwrap_or_default(),
+            "accessModes": spec.access_modes,
+            "resources": {"requests": spec.capacity},
+        },
+    });
+    Object::new(Kind::Claim, claim.name.unwrap_or_default(), body).body
 }

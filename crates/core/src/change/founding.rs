@@ -19,10 +19,6 @@ use crate::plan::{Event, Plan};
 use crate::reason::{Activity, creating, stuck, working};
 use crate::{founding_record, names, objects, origin};
 
-/// How long a leader may go without hearing a majority: longer than a busy node holds up a process, short
-/// enough for a new leader within seconds.
-const LEASE_MILLISECONDS: u64 = 2000;
-
 /// Chooses the founder, then has it found the group. Busy until the group is founded.
 pub(super) fn found(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if group.record.founded {
@@ -72,7 +68,10 @@ fn name_founder(group: &Group<'_>, next: &mut GroupStatus, founder: Founder) {
     {
         next.leader = Some(founder.member.clone());
         next.epoch = 1;
-        next.lease_milliseconds = group.wanted.members_elect().then_some(LEASE_MILLISECONDS);
+        next.lease_milliseconds = group
+            .wanted
+            .members_elect()
+            .then_some(group.wanted.failover.lease_milliseconds());
     }
     next.founder = Some(founder);
 }
@@ -236,8 +235,9 @@ fn operate(
 fn awaited_restore(group: &Group<'_>, founder: &MemberStatus) -> Option<Activity> {
     let holds_data = group.record.component == group.wanted.manifest.bound_component();
     let comes_first = holds_data && !group.wanted.manifest.restores_running();
-    origin::awaited(&group.snapshot.database, &founder.member)
-        .filter(|_| comes_first && !founder.restored)
+    origin::awaited(&group.snapshot.database, &founder.member).filter(|_| {
+        comes_first && (!founder.restored || origin::has_failed(&group.snapshot.database))
+    })
 }
 
 fn is_recorded_on_secret(group: &Group<'_>, founder: &Founder) -> bool {

@@ -8,8 +8,8 @@ use backlot_standard::manifest::StartOrder;
 
 use super::removal;
 use crate::cluster::{Group, stays};
-use crate::names;
 use crate::reason::{Activity, counted, stuck};
+use crate::{names, staging};
 
 /// Brings the number of records to the wanted one; answers what stands in the way.
 pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activity> {
@@ -69,7 +69,7 @@ pub(crate) fn grow(
         if missing == 0 {
             return None;
         }
-        let database = &group.wanted.name;
+        let database = &group.wanted.cluster_name;
         let name = names::member(database, manifest, &component.name, next.shard, ordinal);
         let has_volume = || {
             let claims = names::claims(manifest, &name);
@@ -78,6 +78,7 @@ pub(crate) fn grow(
                 .any(|claim| group.snapshot.objects.claim(claim).is_some())
         };
         let is_taken = next.members.iter().any(|member| member.ordinal == ordinal)
+            || staging::reserves(group.snapshot, &name)
             || (!component.stateless && has_volume());
         if !is_taken {
             next.members.push(MemberRecord {

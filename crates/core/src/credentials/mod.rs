@@ -24,10 +24,10 @@ use crate::plan::{Event, Plan, Target, Write, stuck, working};
 use crate::rotation::after;
 use crate::snapshot::{Snapshot, annotation, entry};
 use crate::wanted::Wanted;
-use crate::{cluster, origin, pods};
-pub use record::Record;
+use crate::{cluster, origin, pods, staging};
 use record::{AUTHORITIES, Changes, Phase, both, bytes, others, signer, version_key};
-pub(crate) use record::{outdated, unfinished, view};
+pub use record::{Record, SERIAL, serial};
+pub(crate) use record::{highest_serial, outdated, unfinished, view};
 
 struct Rotation<'a> {
     snapshot: &'a Snapshot,
@@ -100,8 +100,10 @@ impl Rotation<'_> {
     }
 
     fn is_restored(&self) -> bool {
-        let is_inherited = annotation(self.secret, labels::SET_ASIDE).is_some();
-        is_inherited && !self.is_founded()
+        let database = &self.snapshot.database;
+        // Both clusters of an in-place restore must keep the same passwords.
+        staging::is_announced(database)
+            || staging::target(database).is_some()
             || self.is_founded()
                 && origin::is_closed(&self.snapshot.database, &self.wanted.manifest)
     }

@@ -112,14 +112,36 @@ pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
     })
 }
 
-/// Whether somebody has put back a copy of before a rotation. Members are not told of it: it would let revoked passwords in again.
+/// Entry of the cluster's Secret that the operator increments with every change of another entry.
+pub const SERIAL: &str = "serial";
+
+/// The value of [`SERIAL`]; absent until the Secret is first changed.
+pub fn serial(secret: &Secret) -> Option<u64> {
+    str::from_utf8(entry(secret, SERIAL)?).ok()?.parse().ok()
+}
+
+/// The highest serial number that the cluster's Secret has had.
+pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
+    let seen = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.secret_serial);
+    seen.max(snapshot.objects.secret.as_deref().and_then(serial))
+}
+
+/// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would revive revoked credentials.
 pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     let secret = snapshot.objects.secret.as_deref()?;
-    let seen = snapshot.database.status.as_ref()?.rotation.as_ref()?.steps;
-    (Record::of(secret).unwrap_or_default().steps < seen).then(|| {
-        let name = secret.name_any();
+    let status = snapshot.database.status.as_ref()?;
+    let steps = status.rotation.as_ref().map_or(0, |it| it.steps);
+    let is_older = serial(secret) < status.secret_serial
+        || Record::of(secret).unwrap_or_default().steps < steps;
+    is_older.then(|| {
+        let (name, database) = (secret.name_any(), snapshot.database.name_any());
         let message = format!(
-            "Secret {name} is a copy of before the last rotation, with passwords that the engine takes no more. Put the newest one back"
+            "Secret {name} is an outdated copy, whose keys or passwords have since changed. Put the newest one back, \
+             or run kubectl backlot adopt {database}"
         );
         stuck("SecretOutdated", message)
     })

@@ -14,7 +14,7 @@ use crate::link_record::LinkRecord;
 use crate::plan::{Plan, Target, Write};
 use crate::snapshot::{Snapshot, annotation, label, named};
 use crate::wanted::{Wanted, WantedExposure};
-use crate::{door, names, origin, pods};
+use crate::{door, names, origin, pods, staging};
 
 /// Seconds that a resolver may keep the address of a pod.
 const POD_TTL: &str = "5";
@@ -27,7 +27,8 @@ pub(crate) fn services(
     plan: &mut Plan,
 ) {
     let lets_in = !origin::is_closed(&snapshot.database, &wanted.manifest);
-    let (mut all, mut routes) = (build::services(wanted, lets_in), vec![]);
+    let has_staging = staging::is_announced(&snapshot.database);
+    let (mut all, mut routes) = (build::services(wanted, lets_in, has_staging), vec![]);
     if let Some(exposure) = open(snapshot, wanted) {
         let port = outer_port(wanted).filter(|_| exposure.kind == ExposureType::TLSRoute);
         let mut route = |service: &str, member| {

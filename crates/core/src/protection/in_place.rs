@@ -1,257 +1,363 @@
-//! Operations that restore a Database in place. Here it is decided that one begins; then [`crate::aside`] makes
-//! room, and the rest is as with any restore.
+//! Operations that restore a Database in place: create a [staging Database](crate::staging), wait until its data is
+//! verified, then order the switch that [`crate::aside`] performs.
 //!
-//! Invariants: nothing stops before a mover has found the backup; an Operation begins once, and only on the
-//! cluster that it names.
+//! Invariants: no member stops before the restored cluster is complete and verified; an Operation switches once, and
+//! only on the cluster that it names.
 
-use backlot_api::job::{Outcome, Task};
-use backlot_api::labels::CLUSTER_UID;
+use backlot_api::database::{ChangePolicy, DeletionPolicy};
+use backlot_api::labels::{self, CLUSTER_UID};
 use backlot_api::operation::Restore;
-use backlot_api::protection::InPlace;
-use backlot_api::{Database, Operation};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::ResourceExt as _;
+use backlot_api::protection::{InPlace, ProtectionStatus};
+use backlot_api::{Database, DatabaseSpec, Operation};
+use kube::{Resource as _, ResourceExt as _};
 
-use super::mover::{self, Run, Work};
-use super::restoring;
-use super::{Act, Facts, RESTORED, SOON, Step, Subject, find, is_open, since, snapshots, taking};
+use super::{Act, Facts, SOON, Step, Subject, is_open, mover, preflight, since, snapshots, taking};
+use crate::build::password_key;
+use crate::conditions::Conditions as _;
 use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::link_record::LinkRecord;
-use crate::origin::RESTORING;
-use crate::origin::VERIFICATION_FAILED;
-use crate::reason::{Refusal, refuse};
-use crate::snapshot::ImageFacts;
-use crate::{aside, course, origin, validate};
+use crate::origin::{RESTORE_FAILED, RESTORING, VERIFICATION_FAILED};
+use crate::quantity::show_bytes;
+use crate::reason::{REFUSED, Refusal, refuse};
+use crate::snapshot::{Counterpart, ImageFacts, entry};
+use crate::{aside, course, origin, staging, stopping, validate};
 
-/// Seconds after which one that has not begun is given up: a later start would surprise. Until then a log may
-/// still be on its way into the store.
-const PATIENCE: i64 = 300;
-/// Seconds between two searches.
-const AGAIN: i64 = 10;
+/// Seconds within which the staging Database must be created: a later start would be unexpected.
+const START_TIMEOUT: i64 = 300;
+/// Seconds for which the staging Database may be degraded.
+const DEGRADED_TIMEOUT: i64 = 1800;
+/// Reason of an Operation until its staging Database exists.
+const STARTING: &str = "Starting";
+const RESTORE_REFUSED: &str = "RestoreRefused";
 
-/// Moves the Operations on; answers whether other work has to wait.
+/// Advances the Operations. Returns whether backups must wait.
 pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
-    let mut is_busy = database.and_then(aside::due).is_some();
+    let is_switching = database.and_then(origin::pending_switch).is_some();
+    let subject = subject.filter(|_| !is_switching);
     let mut open: Vec<_> = facts.operations.iter().filter(|it| !it.is_over()).collect();
     // The newest first: it may be the correction of another one.
     open.sort_by_key(|it| std::cmp::Reverse((it.creation_timestamp(), it.name_any())));
+    let mut active: Option<&Operation> = None;
     for operation in open {
         let Some(restore) = &operation.spec.restore else {
             continue;
         };
-        let age = operation
-            .creation_timestamp()
-            .map(|it| since(it.0, facts.now));
-        let course = match (database.and_then(|it| begun(it, operation)), subject) {
-            (Some(course), _) => course,
-            _ if said(operation).is_some_and(|it| it.reason == RESTORING) => superseded(
-                database.filter(|_| age <= Some(2 * PATIENCE)),
-                operation,
-                restore,
-            ),
-            _ if age.is_some_and(|age| age > PATIENCE) => given_up(operation),
-            (None, None) => Waits(
+        let course = match (settled(facts, operation), subject, active) {
+            (Some(course), ..) => course,
+            (None, None, _) if has_started(operation) => continue,
+            (None, None, _) => Waits(
                 "NotObserved",
                 format!(
-                    "spec.database: {} is not there, or not understood now",
+                    "spec.database: {} does not exist or cannot be restored now; see its conditions",
                     operation.spec.database
                 ),
             ),
-            (None, Some(_)) if is_busy => {
-                Waits("Searching", "another restore comes first".to_owned())
-            }
-            (None, Some(_)) if is_backing_up(facts) => Waits(
-                "Searching",
-                "a backup is being made; wait for it, or delete it".to_owned(),
+            (None, Some(_), Some(newer)) => Refused(
+                "Superseded",
+                format!("operation/{} replaces it", newer.name_any()),
             ),
-            (None, Some(subject)) => {
-                let course = begin(facts, subject, operation, restore, step);
-                is_busy = course.is_ok();
-                course.unwrap_or_else(|it| Refused(it.reason, it.message))
+            (None, Some(subject), None) => {
+                let course = stage(facts, subject, operation, restore, step);
+                active = course.is_ok().then_some(operation);
+                course.unwrap_or_else(|it| {
+                    let message = it.message.replace("spec.restoreFrom", "spec.restore.from");
+                    Refused(
+                        it.reason,
+                        format!("{message}. The Database was not changed"),
+                    )
+                })
             }
         };
-        let mut told = Operation::clone(operation);
-        let status = told.status.get_or_insert_default();
+        let mut updated = Operation::clone(operation);
+        let status = updated.status.get_or_insert_default();
         status.conditions =
             course::conditions(course, &status.conditions, operation, &facts.now.into());
-        if told.status != operation.status {
-            step.acts.push(Act::Answer(Box::new(told)));
+        if updated.status != operation.status {
+            step.acts.push(Act::Answer(Box::new(updated)));
         }
         step.again = Some(SOON);
     }
-    is_busy
-}
-
-fn said(operation: &Operation) -> Option<&Condition> {
-    find(&operation.status.as_ref()?.conditions, "Complete")
-}
-
-/// It may be the last of the data that is to be replaced.
-fn is_backing_up(facts: &Facts<'_>) -> bool {
-    let is_open = facts.backups.iter().any(|backup| is_open(backup));
-    let job = facts.mover.and_then(mover::job_of);
-    is_open && job.is_some_and(|job| job.starts_with("backup-"))
-}
-
-/// Of one that had begun, and that status does not name.
-fn superseded(database: Option<&Database>, operation: &Operation, restore: &Restore) -> Course {
-    let uid = database.and_then(|it| it.status.as_ref()?.cluster_uid.as_ref());
-    if uid == Some(&restore.replaces) {
-        // The cache is behind. After long it is rather that somebody has gone back to the old data.
-        return Waits(
-            RESTORING,
-            said(operation)
-                .map(|it| it.message.clone())
-                .unwrap_or_default(),
-        );
+    if let Some(subject) = subject {
+        clean_up(subject, active, step);
     }
-    let message = format!(
-        "another restore has begun, or the Database is gone. {}",
-        old_data(&restore.replaces)
-    );
-    Refused("Superseded", message)
+    // Only one write of the status can succeed. A running backup continues meanwhile.
+    let writes_status = step.acts.iter().any(|act| matches!(act, Act::Tell(_)));
+    if writes_status {
+        step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
+    }
+    is_switching || writes_status
 }
 
-fn old_data(uid: &str) -> String {
-    format!("Claims and Secret of before have the label {CLUSTER_UID}={uid}")
+/// Whether the Operation's staging Database has been observed.
+fn has_started(operation: &Operation) -> bool {
+    let complete = operation.find_condition("Complete");
+    complete.is_some_and(|it| it.reason == RESTORING)
 }
 
-fn given_up(operation: &Operation) -> Course {
-    let why = said(operation).map_or("the operator was away", |it| &it.message);
-    Refused(
-        "RestoreRefused",
-        format!("given up after {PATIENCE} seconds: {why}"),
-    )
-}
-
-/// How an Operation stands that has begun.
-fn begun(database: &Database, operation: &Operation) -> Option<Course> {
-    let own = origin::in_place(database)
-        .filter(|it| Some(&it.cluster_uid) == operation.metadata.uid.as_ref())?;
-    let status = database.status.as_ref()?;
-    let restored = find(&status.conditions, RESTORED)?;
-    let message = format!("{}. {}", restored.message, old_data(&own.replaces));
-    Some(match &*restored.reason {
-        _ if restored.status == "True" => Complete(message),
-        VERIFICATION_FAILED => Refused(VERIFICATION_FAILED, message),
-        _ => Waits(RESTORING, restored.message.clone()),
+/// The state of an Operation that needs no staging Database, because it has switched or cannot continue.
+fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
+    let database = facts.snapshot.map(|snapshot| &snapshot.database);
+    let switch = database.and_then(origin::in_place);
+    let switch = switch.filter(|it| Some(&it.operation) == operation.metadata.uid.as_ref());
+    if let Some((
+        database,
+        InPlace {
+            replaces,
+            summary: restored,
+            ..
+        },
+    )) = database.zip(switch)
+    {
+        let is_up = database.true_condition("Ready").is_some() || stopping::is_stopped(database);
+        return Some(if is_up && origin::pending_switch(database).is_none() {
+            Complete(format!(
+                "{restored}. The previous claims and Secret have the label {CLUSTER_UID}={replaces}"
+            ))
+        } else {
+            Waits(
+                RESTORING,
+                format!("switching to the restored cluster: {}", summary(database)),
+            )
+        });
+    }
+    if has_started(operation) {
+        return database
+            .is_none()
+            .then(|| Refused(RESTORE_FAILED, "the Database was deleted".to_owned()));
+    }
+    (since(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
+        let last = operation.find_condition("Complete");
+        let why = last.map_or("the operator was not running", |it| &it.message);
+        Refused(
+            RESTORE_REFUSED,
+            format!("not started within {START_TIMEOUT} seconds: {why}"),
+        )
     })
 }
 
-fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Result<(), Refusal> {
-    let wanted = subject.wanted;
-    let refused = |why: &str| Err(refuse("RestoreRefused", why));
-    if *replaces != wanted.cluster_uid {
-        return refused(
-            "spec.restore.replaces is not the Database's status.clusterUid; another restore may have come first",
-        );
-    }
-    if LinkRecord::within(subject.snapshot).is_some_and(|it| !it.is_over()) {
-        return refused(
-            "the Database is linked; end the link first, or restore into a new Database",
-        );
-    }
-    taking::method(subject)?;
-    // New members are made from the spec as it is, and from the class.
-    let is_offered = matches!(subject.snapshot.image, ImageFacts::Usable(_));
-    let validation = validate::validate(subject.snapshot);
-    if validation.held.is_some() {
-        return refused(
-            "a plan of the Database waits, which new members would follow; approve it or take it back",
-        );
-    }
-    if !is_offered || !validation.refusals.is_empty() {
-        return refused(
-            "the Database's spec is refused, or its class no longer offers its version",
-        );
-    }
-    let bound = wanted.manifest.bound_component();
-    if wanted.root(bound) != bound {
-        return refused(
-            "a Database with separate voters cannot begin with a backup; restore into one without",
-        );
-    }
-    if subject
-        .database()
-        .spec
-        .restore_from
-        .as_ref()
-        .is_some_and(|it| it.mask_image.is_some())
-    {
-        return refused(
-            "the Database is a masked copy, and stays one; restore into a new Database",
-        );
-    }
-    if from.mask.is_some() || from.mask_image.is_some() {
-        return refused("spec.restore.from: masks are for copies; restore into a new Database");
-    }
-    if wanted.paused || wanted.stopped || subject.snapshot.objects.secret.is_none() {
-        return refused("the Database is paused or stopped, or its Secret is gone");
-    }
-    Ok(())
+fn summary(database: &Database) -> &str {
+    let status = database.status.as_ref();
+    status
+        .and_then(|it| it.summary.as_deref())
+        .unwrap_or("starting")
 }
 
-/// Has the backup looked for, and begins when it is found.
-fn begin(
+fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut ProtectionStatus)) {
+    let mut database = subject.database().clone();
+    change(
+        database
+            .status
+            .get_or_insert_default()
+            .backup
+            .get_or_insert_default(),
+    );
+    step.acts.push(Act::Tell(Box::new(database)));
+}
+
+/// Deletes a staging Database that no Operation needs, and then its name from the status.
+fn clean_up(subject: Subject<'_>, active: Option<&Operation>, step: &mut Step) {
+    let needed = active.and_then(|it| it.metadata.uid.as_deref());
+    if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
+        step.again = Some(SOON);
+        if staging::operation(database) != needed && database.metadata.deletion_timestamp.is_none()
+        {
+            step.acts
+                .push(Act::Discard(Box::new(Database::clone(database))));
+        }
+    } else if active.is_none() && staging::is_announced(subject.database()) {
+        write_status(subject, step, |it| it.staging_database = None);
+    }
+}
+
+/// Creates the staging Database or follows its progress.
+fn stage(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     operation: &Operation,
     restore: &Restore,
     step: &mut Step,
 ) -> Result<Course, Refusal> {
-    let (database, Restore { from, replaces }) = (subject.database(), restore);
+    let name = staging::name(subject.database());
+    let existing = staging::of(subject.snapshot);
+    let own = existing.filter(|it| {
+        staging::operation(&it.database) == operation.metadata.uid.as_deref()
+            && it.database.metadata.deletion_timestamp.is_none()
+    });
+    if let Some(staged) = own {
+        return follow(facts, subject, restore, staged, step);
+    }
+    if has_started(operation) {
+        return Err(refuse(
+            RESTORE_FAILED,
+            format!("the staging Database {name} was deleted"),
+        ));
+    }
     is_possible(subject, restore)?;
-    let (store, repository) = facts.offers.source(from)?;
-    let uid = operation.uid().unwrap_or_default();
-    let job = format!("find-{uid}");
-    let run = mover::run(facts, &job);
-    step.job = run.as_ref().map(|_| job.clone());
-    let why = match run {
-        Some(Run::Ended(Outcome::Restored(found), _)) => {
-            let mut told = database.clone();
-            let status = told.status.get_or_insert_default();
-            let backup = status.backup.get_or_insert_default();
-            (backup.restored, backup.last_verified_restore, backup.volume) = (None, None, None);
-            backup.in_place = Some(InPlace {
-                cluster_uid: uid,
-                replaces: replaces.clone(),
-                from: from.clone(),
-            });
-            let message = format!("from backup {}", found.backup);
-            subject.say(status, (RESTORED, false, RESTORING, &message));
-            step.acts.insert(0, Act::Tell(Box::new(told)));
-            return Ok(Waits(RESTORING, message));
-        }
-        Some(Run::Ended(Outcome::Failed(why), at)) => {
-            step.job.take_if(|_| since(at, facts.now) >= AGAIN);
-            Some(why.replace("spec.restoreFrom", "spec.restore.from"))
-        }
-        Some(Run::Ended(..) | Run::Running) => None,
-        Some(Run::Waiting(_)) | None => {
-            let domain = &subject.snapshot.operator.cluster_domain;
-            let mut cluster = mover::cluster(database, [], domain);
-            cluster.repository = repository;
-            let task = |choice| Work::Task(Task::Find(cluster, choice));
-            let begun = snapshots::chosen(facts, subject, from, step).and_then(|volume| {
-                let choice = restoring::choice(subject, from, volume);
-                mover::want(facts, subject, &job, (store, task(choice)), step);
-                mover::not_started(facts, &job)
-            });
-            begun
-                .err()
-                .map(|it| it.message.replace("spec.restoreFrom", "spec.restore.from"))
-        }
-    };
-    // A failure is shown until a search succeeds.
-    let said = said(operation)
-        .filter(|it| it.reason == "Searching")
-        .map(|it| it.message.clone());
-    let why = why
-        .map(|why| format!("{why}. Nothing was changed"))
-        .or(said);
+    facts.offers.source(&restore.from)?;
+    if let Err(refusal) = snapshots::chosen(facts, subject, &restore.from, step) {
+        // Snapshots are only watched from now on.
+        return match facts.volume_snapshots {
+            Some(_) => Err(refusal),
+            None => Ok(Waits(STARTING, refusal.message)),
+        };
+    }
+    if !staging::is_announced(subject.database()) {
+        write_status(subject, step, |it| it.staging_database = Some(name.clone()));
+    } else if existing.is_none() {
+        step.acts.push(Act::Try(Box::new(staging_database(
+            subject, operation, restore,
+        ))));
+    }
     Ok(Waits(
-        "Searching",
-        why.unwrap_or("the backup is looked for".to_owned()),
+        STARTING,
+        format!("creating the staging Database {name}"),
     ))
+}
+
+/// Reports the progress of the staging Database, and orders the switch when it is done.
+fn follow(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    restore: &Restore,
+    staged: &Counterpart,
+    step: &mut Step,
+) -> Result<Course, Refusal> {
+    let database = &*staged.database;
+    let (name, progress) = (database.name_any(), summary(database));
+    let restored = origin::told(database);
+    let outcome = restored.map(|it| it.message.clone()).unwrap_or_default();
+    for reason in [RESTORE_FAILED, VERIFICATION_FAILED] {
+        if restored.is_some_and(|it| it.reason == reason) {
+            return Err(refuse(reason, outcome));
+        }
+    }
+    let is_stuck = database.true_condition("Degraded").is_some_and(|it| {
+        since(it.last_transition_time.0, facts.now) > DEGRADED_TIMEOUT
+            // Retries have their own limit.
+            && restored.is_none_or(|it| it.reason != origin::RETRYING)
+    });
+    if is_stuck || progress.starts_with(REFUSED) {
+        return Err(refuse(
+            RESTORE_FAILED,
+            format!("staging Database {name}: {progress}"),
+        ));
+    }
+    if !aside::can_switch_to(staged) {
+        return Ok(Waits(
+            RESTORING,
+            format!("restoring into the staging Database {name}: {progress}"),
+        ));
+    }
+    is_possible(subject, restore)?;
+    if !is_compatible(subject, staged) {
+        let message = "the version or a password of the Database changed during the restore; create another Operation";
+        return Err(refuse(RESTORE_REFUSED, message));
+    }
+    if is_backing_up(facts) {
+        let message = "the switch waits for a running backup; delete the Backup to switch now";
+        return Ok(Waits(RESTORING, message.to_owned()));
+    }
+    write_status(subject, step, |status| {
+        status.in_place = Some(InPlace {
+            operation: staging::operation(database).unwrap_or_default().to_owned(),
+            cluster_uid: database.uid().unwrap_or_default(),
+            replaces: restore.replaces.clone(),
+            summary: outcome,
+            since: Some(facts.now.into()),
+        });
+    });
+    Ok(Waits(
+        RESTORING,
+        "switching to the restored cluster".to_owned(),
+    ))
+}
+
+/// Whether the staged cluster has the version and the passwords that the Database has now.
+fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
+    let wanted = subject.wanted;
+    let secrets = subject
+        .snapshot
+        .objects
+        .secret
+        .as_ref()
+        .zip(staged.secret.as_ref());
+    let mut keys = wanted
+        .manifest
+        .secrets
+        .iter()
+        .map(|it| password_key(&it.name));
+    staged.database.spec.version.as_ref() == Some(&wanted.class_version)
+        && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
+}
+
+/// A running backup may be the last one of the data that is replaced.
+fn is_backing_up(facts: &Facts<'_>) -> bool {
+    let is_open = facts.backups.iter().any(|backup| is_open(backup));
+    let job = facts.mover.and_then(mover::job_of);
+    is_open && job.is_some_and(|job| job.starts_with("backup-"))
+}
+
+/// A Database with the target's spec that has no backups and no access from outside.
+fn staging_database(subject: Subject<'_>, operation: &Operation, restore: &Restore) -> Database {
+    let (target, wanted) = (subject.database(), subject.wanted);
+    let mut spec = DatabaseSpec {
+        version: Some(wanted.class_version.clone()),
+        exposure: None,
+        changes: ChangePolicy::default(),
+        stopped: false,
+        deletion_policy: DeletionPolicy::Delete,
+        backup: None,
+        restore_from: Some(restore.from.clone()),
+        ..target.spec.clone()
+    };
+    if wanted.growth.is_some() {
+        let data = spec
+            .components
+            .entry(wanted.manifest.bound_component().to_owned());
+        data.or_default().storage_size =
+            Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
+    }
+    let mut database = Database::new(&staging::name(target), spec);
+    database.metadata.namespace = Some(wanted.namespace.clone());
+    database
+        .labels_mut()
+        .insert(labels::VERIFIES.to_owned(), wanted.name.clone());
+    database.annotations_mut().insert(
+        labels::RESTORE_OPERATION.to_owned(),
+        operation.uid().unwrap_or_default(),
+    );
+    database
+        .owner_references_mut()
+        .extend(target.owner_ref(&()));
+    database
+}
+
+fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Result<(), Refusal> {
+    let (snapshot, wanted) = (subject.snapshot, subject.wanted);
+    taking::method(subject)?;
+    preflight::check_topology(wanted).map_err(|why| refuse(RESTORE_REFUSED, why))?;
+    // New members are created from the current spec and class.
+    let validation = validate::validate(snapshot);
+    let origin = snapshot.database.spec.restore_from.as_ref();
+    let why = if *replaces != wanted.cluster_uid {
+        "spec.restore.replaces is not the Database's status.clusterUid; another restore may have come first"
+    } else if staging::target(&snapshot.database).is_some() {
+        "spec.database is the staging Database of another restore; name its target"
+    } else if LinkRecord::within(snapshot).is_some_and(|it| !it.is_over()) {
+        "the Database is linked; end the link first, or restore into a new Database"
+    } else if validation.held.is_some() {
+        "a plan of the Database waits, which new members would follow; approve it or take it back"
+    } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
+        "the Database's spec is refused, or its class no longer offers its version"
+    } else if origin.is_some_and(|it| it.mask_image.is_some()) {
+        "the Database is a masked copy, and stays one; restore into a new Database"
+    } else if from.mask.is_some() || from.mask_image.is_some() {
+        "spec.restore.from: masks are for copies; restore into a new Database"
+    } else if wanted.paused || snapshot.objects.secret.is_none() {
+        "the Database is paused, or its Secret is missing"
+    } else {
+        return Ok(());
+    };
+    Err(refuse(RESTORE_REFUSED, why))
 }

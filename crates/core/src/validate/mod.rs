@@ -25,7 +25,7 @@ use crate::preview::Preview;
 pub use crate::reason::Refusal;
 use crate::snapshot::{Snapshot, UsableImage};
 use crate::wanted::{Schedule, Wanted};
-use crate::{adoption, gates, names};
+use crate::{adoption, gates, names, staging};
 pub use admission::Held;
 use draft::Draft;
 
@@ -45,6 +45,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     founder::stays,
     restore::is_possible,
     members::durability_is_offered,
+    members::lease_applies,
     tls::is_offered,
     tls::rotation_is_possible,
     exposure::is_possible,
@@ -211,7 +212,7 @@ fn accepted(snapshot: &Snapshot) -> Option<Wanted> {
 impl Draft<'_> {
     fn accept(self) -> Wanted {
         let database = &self.snapshot.database;
-        let name = database.name_any();
+        let cluster_name = staging::cluster_name(database);
         let durability = members::durability(&self);
         let (tls, exposure) = (tls::wanted(&self), exposure::wanted(&self));
         let mut components: Vec<_> = self
@@ -240,8 +241,9 @@ impl Draft<'_> {
         } = self.image.clone();
         Wanted {
             footprint: quota::footprint(&self),
-            engine_name: names::engine_name(&name, &self.identity.cluster_uid),
-            name,
+            engine_name: names::engine_name(&cluster_name, &self.identity.cluster_uid),
+            name: database.name_any(),
+            cluster_name,
             namespace: database.namespace().unwrap_or_default(),
             class: self.spec.class.clone(),
             owner_uid: database.uid().unwrap_or_default(),
@@ -261,12 +263,14 @@ impl Draft<'_> {
             storage_class: self.spec.storage.class_name.clone(),
             growth: sizes::growth(self.spec),
             policy: self.spec.changes.clone(),
+            failover: self.spec.failover,
             access_mode: self.spec.storage.access_mode,
             deletion_policy: self.spec.deletion_policy,
             paused: self.spec.paused,
             is_superseded: false,
             // A restore from a snapshot cannot be begun twice.
-            stopped: self.spec.stopped && !crate::origin::is_loading(database),
+            stopped: self.spec.stopped && !crate::origin::is_loading(database)
+                || staging::is_verified(database),
             restart_ordered: database
                 .status
                 .as_ref()

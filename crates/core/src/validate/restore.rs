@@ -1,22 +1,30 @@
 //! A Database that is to begin with a backup must be able to.
 
+use backlot_api::labels;
+use backlot_standard::manifest::Manifest;
 use kube::ResourceExt as _;
 
 use super::draft::Draft;
 use super::founder;
 use crate::reason::{Refusal, refuse};
-use crate::{names, origin};
+use crate::snapshot::annotation;
+use crate::{names, origin, staging};
 
 pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let (Some(from), database) = (&draft.spec.restore_from, &draft.snapshot.database) else {
         return vec![];
     };
     // What it began with is history.
-    if origin::in_place(database).is_some() {
+    let restored = annotation(database, labels::RESTORED_CLUSTER);
+    if origin::in_place(database).is_some() || restored == Some(&draft.identity.cluster_uid) {
         return vec![];
     }
     let (class, backup) = (&draft.spec.class, draft.image.manifest.backup.as_ref());
-    let problem = if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
+    let problem = if staging::target(database).is_some()
+        && staging::target_secret(draft.snapshot).is_none()
+    {
+        "this staging Database does not belong to a running in-place restore. Delete it".to_owned()
+    } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
         format!(
             "spec.restoreFrom: an earlier Database of this name has left its data. To take that back, leave out the \
              field; to restore, choose another name, or first delete its claims and Secret {}",
@@ -30,10 +38,25 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         "spec.restoreFrom: only a Database whose data members found it can begin with a backup; leave out the \
          separate voters in spec.components"
             .to_owned()
+    } else if from.position.is_some() && (from.backup.is_none() || from.time.is_some()) {
+        "spec.restoreFrom.position: name a backup that ended before this position, and no time"
+            .to_owned()
+    } else if from.position.is_some() && !restores_positions(&draft.image.manifest) {
+        format!(
+            "spec.restoreFrom.position: the image of class {class} cannot restore to a log position"
+        )
     } else if from.mask.is_some() && backup.is_some_and(|backup| backup.masks.is_none()) {
         format!("spec.restoreFrom.mask: the image of class {class} applies no masks")
     } else {
         return vec![];
     };
     vec![refuse("RestoreRefused", problem)]
+}
+
+fn restores_positions(manifest: &Manifest) -> bool {
+    manifest
+        .backup
+        .as_ref()
+        .is_some_and(|it| it.spool.is_some())
+        && backlot_standard::covers(&manifest.standard, "0.12")
 }

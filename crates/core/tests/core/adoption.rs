@@ -185,8 +185,8 @@ fn volumes_without_their_secret_are_not_touched() {
         world.refusals(),
         [
             "VolumesOfAnotherCluster: claim orders-0 holds data of another cluster, and its \
-             Secret orders-cluster is gone or another. Restore that Secret to take the data back, \
-             or delete the claim"
+             Secret orders-cluster is missing or belongs to a different database. To keep the data, run \
+             kubectl backlot adopt orders; otherwise delete the claim"
         ]
     );
 }

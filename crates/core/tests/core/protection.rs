@@ -1,7 +1,7 @@
 //! Backups, restores and trials.
 
 use backlot_api::job::Task;
-use backlot_api::{Backup, BackupStore, Operation, labels};
+use backlot_api::{Backup, BackupStore, labels};
 use backlot_core::protection::{self, Act, archiver};
 use backlot_core::{reconcile, validate};
 use backlot_standard::backup::{LogState, LogStatus};
@@ -198,7 +198,7 @@ fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
     scene.settle();
     scene.answer(&json!({"failed": "no backup fits"}));
     scene.world.step();
-    scene.assert("Ready", "False RestoreFailed");
+    scene.assert("Ready", "False RestoreRetrying");
     scene.pass(1);
     assert!(matches!(scene.task(), Some(Task::Restore(it, _)) if it.repository == "shop/orders"));
     scene.answer(&json!({"restored": {"backup": "nightly", "time": scene.now}}));
@@ -206,70 +206,6 @@ fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
     assert!(scene.snapshot().objects.binding.is_none());
     scene.world.restored = true;
     assert!(founds(&scene));
-}
-
-/// A Database of three members, and an Operation that restores it in place.
-fn restored_in_place(replaces: Option<&str>) -> Scene {
-    let mut scene = Scene::new(json!({"members": 3}));
-    let own = scene
-        .world
-        .database
-        .status
-        .clone()
-        .unwrap()
-        .cluster_uid
-        .unwrap();
-    let restore = json!({"from": {"store": "vault", "database": "orders"}, "replaces": replaces.unwrap_or(&own)});
-    let operation: Operation = read(json!({
-        "metadata": {"name": "back", "uid": "new", "creationTimestamp": scene.now},
-        "spec": {"database": "orders", "restore": restore},
-    }));
-    scene.operations = vec![operation.into()];
-    scene.settle();
-    scene
-}
-
-fn stops_members(scene: &Scene) -> bool {
-    let snapshot = scene.snapshot();
-    let plan = reconcile::plan(&snapshot, &validate::validate(&snapshot));
-    !plan.writes.is_empty()
-}
-
-#[test]
-fn no_member_stops_for_a_restore_in_place_without_consent_and_a_backup() {
-    let said = |scene: &Scene| json!(scene.operations[0].status).to_string();
-    let stranger = restored_in_place(Some("of another cluster"));
-    assert!(stranger.operations[0].is_over() && said(&stranger).contains("replaces"));
-    assert!(stranger.task().is_none() && !stops_members(&stranger));
-
-    let mut lacking = restored_in_place(None);
-    lacking.answer(&json!({"failed": "no backup fits"}));
-    lacking.pass(1);
-    assert!(
-        matches!(lacking.task(), Some(Task::Find(..))),
-        "a log may still come"
-    );
-    lacking.pass(5);
-    assert!(said(&lacking).contains("given up after 300 seconds: no backup fits"));
-    assert!(lacking.task().is_none() && !stops_members(&lacking));
-
-    let mut refused = restored_in_place(None);
-    refused.world.database.spec.members = Some(1000);
-    refused.answer(&json!({"restored": {"backup": "nightly", "time": refused.now}}));
-    assert!(said(&refused).contains("spec is refused") && !stops_members(&refused));
-
-    let mut held = restored_in_place(None);
-    held.world
-        .edit(json!({"changes": {"approval": "Manual"}, "members": 5}));
-    held.answer(&json!({"restored": {"backup": "nightly", "time": held.now}}));
-    assert!(said(&held).contains("a plan of the Database waits") && !stops_members(&held));
-
-    let mut found = restored_in_place(None);
-    assert!(!stops_members(&found));
-    found.answer(&json!({"restored": {"backup": "nightly", "time": found.now}}));
-    found.pass(60);
-    found.assert("Restored", "False Restoring");
-    assert!(stops_members(&found) && !found.operations[0].is_over());
 }
 
 #[test]

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::labels::SET_ASIDE;
 use backlot_standard::rotation::{Method, digest};
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
-use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::world::{Fault, Shape, World};
@@ -274,14 +272,16 @@ fn ready_never_waits_for_a_schedule_and_no_image_comes_that_could_not_finish() {
 }
 
 #[test]
-fn passwords_that_a_restore_in_place_has_kept_are_not_taken_for_new() {
+fn no_password_changes_while_an_in_place_restore_is_staged() {
     let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
-    world.until("there is a Secret", |it| it.objects.secret.is_some());
-    let secret = world.objects.secret.as_mut().unwrap();
-    secret
-        .annotations_mut()
-        .insert(SET_ASIDE.into(), "earlier".into());
+    world.settle();
+    let before = world.objects.secret.clone();
+    world.database.status.as_mut().unwrap().backup =
+        crate::world::from(json!({"stagingDatabase": "restore"}));
     world.edit(json!({"rotation": {"requestId": "1"}}));
+    world.settle();
+    assert_eq!(world.objects.secret, before);
+    world.database.status.as_mut().unwrap().backup = None;
     world.settle();
     assert!(
         world

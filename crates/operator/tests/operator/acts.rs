@@ -60,7 +60,8 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         assert_eq!(conditions[1].reason, "NotSupported", "{fault:?}");
         let changes = connection.writes().into_iter().filter(|it| it.changed);
         // A rejection adds an event, and a condition that is set and cleared.
-        let expected = if fault == Fault::Forbidden { 4 } else { 1 };
+        // Otherwise there is one write for the status and one for the receipt.
+        let expected = if fault == Fault::Forbidden { 5 } else { 2 };
         assert_eq!(changes.count(), expected, "{fault:?}");
     }
 }

@@ -64,7 +64,7 @@ async fn a_three_member_database_is_made_with_few_objects_and_writes() {
             others <= 10,
             "{others} others: {made:?} and {by_kubernetes} by Kubernetes"
         );
-        assert_eq!(policies, 3, "the reclaim policy of each volume, once");
+        assert_eq!(policies, 9, "per volume: policy, first and final escrow");
         // The founding record on the Secret names the founder, and then each member that joins: what it
         // does not name is not known to hold data when the Database is made again.
         let records = made["pods"];

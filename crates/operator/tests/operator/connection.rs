@@ -27,6 +27,7 @@ async fn agent() -> Peer {
         name: "orders-cluster".into(),
         cluster_uid: "u".into(),
         other_keys: false,
+        inherited: BTreeMap::new(),
         is_new: true,
         members: vec!["orders-0".into()],
         labels: Value::Null,

@@ -1,8 +1,8 @@
 //! An operator that dies after any single write or call, or whose request fails in any way, changes
 //! nothing about where a Database ends.
 
-use backlot_api::Database;
 use backlot_api::database::DeletionPolicy;
+use backlot_api::{BackupStore, Database, DatabaseImage, Operation};
 use backlot_standard::manifest::Elections;
 use backlot_testkit::fault::{Fault, When};
 use backlot_testkit::sweep::sample;
@@ -385,72 +385,70 @@ async fn take_back_retained_volumes() {
     adopt.survives().await;
 }
 
-/// Up to where the founder waits for its backup; no mover runs here.
 #[tokio::test(start_paused = true)]
-async fn set_aside_for_a_restore_in_place() {
+async fn restore_in_place() {
     let restore = Scenario {
         elections: Elections::Agent,
         start: Some(json!({"members": 2, "deletionPolicy": "Delete"})),
-        before: None,
+        before: Some(|world| {
+            let image = world.server.list::<DatabaseImage>("")[0].name_any();
+            let methods = json!({"methods": [{"name": "all", "consistency": "exact"}]});
+            let add_backups = |it: &mut DatabaseImage| it.spec.manifest.backup = from(methods);
+            world.server.edit("", &image, add_backups).unwrap().unwrap();
+        }),
         happens: |world| {
-            let origin = json!({"store": "vault", "database": NAME});
-            let restore =
-                json!({"clusterUid": "new", "replaces": world.cluster_uid(), "from": origin});
-            let begin = |database: &mut Database| {
-                database.status.as_mut().unwrap().backup = from(json!({"inPlace": restore}));
-            };
-            world.server.edit_status(NAMESPACE, NAME, begin).unwrap();
+            (world.mover_namespace, world.most_down) = (Some("backlot-system"), 2);
+            // The Operation's timeouts are measured against the real clock.
+            world
+                .server
+                .advance(jiff::Timestamp::now().duration_since(world.server.now()));
+            let store = from(json!({"claim": "vault", "secret": "vault", "namespaces": {}}));
+            world
+                .server
+                .create(&BackupStore::new("vault", store))
+                .unwrap();
+            let restore = json!({"replaces": world.cluster_uid(), "from": {"store": "vault", "database": NAME}});
+            let operation = json!({"metadata": {"name": "back", "namespace": NAMESPACE}, "spec": {"database": NAME, "restore": restore}});
+            world.server.create(&from::<Operation>(operation)).unwrap();
         },
         back: None,
         end: |world| {
+            let operation: Operation = world.server.get(NAMESPACE, "back").unwrap();
+            let complete = &operation.status.unwrap().conditions[0];
+            assert_eq!(complete.status, "True", "{complete:?}");
+            ready_with(world, 2);
+            let uid = world.cluster_uid();
             let secret = |name: &str| {
                 world
                     .server
                     .get::<Secret>(NAMESPACE, &format!("{NAME}-{name}"))
                     .unwrap()
             };
-            let (old, new) = (secret("before-new"), secret("cluster"));
+            let (old, new) = (secret(&format!("before-{uid}")), secret("cluster"));
             let entry = |secret: &Secret, key: &str| secret.data.as_ref().unwrap()[key].clone();
             assert_eq!(entry(&old, "secret.admin"), entry(&new, "secret.admin"));
             assert_ne!(entry(&old, "ca.key"), entry(&new, "ca.key"));
             assert!(old.annotations()["backlot.dev/founded"].contains("\"founded\":true"));
             let claims = world.server.list::<PersistentVolumeClaim>(NAMESPACE);
-            let is_new =
-                |it: &PersistentVolumeClaim| it.labels()["backlot.dev/cluster-uid"] == "new";
-            assert_eq!(
-                claims.iter().map(is_new).collect::<Vec<_>>(),
-                [false, false, true, true]
-            );
-            assert_eq!(world.cluster_uid(), "new");
-            assert_eq!(world.condition(NAME, "Progressing").1, "Restoring");
-            assert!(
-                world.members.joined("new").is_empty(),
-                "founded without the backup"
-            );
+            let is_new = claims
+                .iter()
+                .map(|it| it.labels()["backlot.dev/cluster-uid"] == uid);
+            assert_eq!(is_new.collect::<Vec<_>>(), [false, false, true, true]);
+            assert_eq!(world.server.list::<Database>(NAMESPACE).len(), 1);
         },
     };
     restore.survives().await;
 
     let mut world = restore.world().await;
     restore.run(&mut world, |_| {}).await;
-    let secret = format!("{NAME}-cluster");
     world.watch();
     world.settle().await;
     world
         .server
-        .delete::<Secret>(NAMESPACE, &secret, None)
+        .delete::<Secret>(NAMESPACE, "orders-cluster", None)
         .unwrap();
     world.settle().await;
     (restore.end)(&world);
-    world.edit(|database| database.spec.deletion_policy = DeletionPolicy::Retain);
-    delete_database(&mut world);
-    world.settle().await;
-    world
-        .server
-        .create(&database(NAME, json!({"members": 2})))
-        .unwrap();
-    world.settle().await;
-    assert_eq!(world.condition(NAME, "Ready").1, "RestoreInterrupted");
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,7 +161,13 @@ impl Agents for MemoryAgents {
         }
         self.reach(key, member).map_or_else(
             |error| Observed::Unknown(error.to_string()),
-            Observed::Known,
+            // No mover runs here, so the members of a staging Database have their backup at once.
+            |status| {
+                Observed::Known(MemberStatus {
+                    restored: key.name.starts_with("restore-"),
+                    ..status
+                })
+            },
         )
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use backlot_api::database::{DeletionPolicy, GroupStatus};
 use backlot_api::{Database, labels};
-use backlot_core::names;
+use backlot_core::{names, origin, staging};
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use backlot_testkit::fake_agent::FakeMembers;
@@ -59,6 +59,11 @@ fn is_set_aside(database: &Database) -> bool {
     replaced(database) == Some(&uid_of(database))
 }
 
+fn is_verified_staging(database: &Database) -> bool {
+    staging::target(database).is_some()
+        && origin::told(database).is_some_and(|it| it.status == "True")
+}
+
 fn groups(database: &Database) -> &[GroupStatus] {
     database
         .status
@@ -100,16 +105,17 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                     let is_last = before.databases.iter().any(|database| {
                         database.meta().deletion_timestamp.is_some()
                             && database.spec.deletion_policy == DeletionPolicy::Delete
-                            && !before
-                                .claims
-                                .iter()
-                                .any(|claim| belongs(claim, &uid_of(database)))
+                            && !before.claims.iter().any(|claim| {
+                                belongs(claim, &uid_of(database))
+                                    && claim.labels()[labels::DATABASE] == database.name_any()
+                            })
                     });
                     assert!(
                         is_last,
                         "Secret {name} deleted before its cluster's volumes"
                     );
                 }
+                "databases" if name.starts_with("restore-") => {}
                 "services" if name.ends_with("-external") || name == names::door(super::NAME) => {}
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
@@ -172,7 +178,7 @@ fn check_owner(before: &Listing, after: &Listing, write: &Recorded, plural: &str
         "endpointslices" => find(&before.slices, name),
         "poddisruptionbudgets" => find(&before.budgets, name),
         "networkpolicies" => find(&before.policies, name),
-        "databases" | "events" | "persistentvolumes" => return,
+        "databases" | "operations" | "events" | "persistentvolumes" => return,
         other => panic!("{other} {name} is not the operator's to change"),
     };
     // A Database that takes volumes back learns its identity in this pass.
@@ -239,7 +245,8 @@ fn check_pod_deletion(before: &Listing, after: &Listing, name: &str, members: &F
         .as_ref()
         .and_then(|status| status.phase.as_deref());
     if is_going_with_volumes(database)
-        || is_set_aside(database)
+        || is_set_aside(database) && before.databases.iter().any(is_verified_staging)
+        || is_verified_staging(database)
         || matches!(phase, Some("Failed" | "Succeeded"))
     {
         return;

@@ -19,9 +19,11 @@ use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec};
 use backlot_core::class;
 use backlot_core::snapshot::OperatorFacts;
 use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller as _;
 use backlot_operator::Queues;
 use backlot_operator::caches::Caches;
 use backlot_operator::context::Operator;
+use backlot_operator::protection::Protection;
 use backlot_operator::reconcile::reconcile;
 use backlot_operator::routes;
 use backlot_standard::manifest::Elections;
@@ -29,6 +31,7 @@ use backlot_testkit::api_server::{ApiServer, Connection};
 use backlot_testkit::fake_agent::{FakeImage, FakeMembers};
 use backlot_testkit::simulated::Cluster;
 use jiff::SignedDuration;
+use kube::runtime::watcher::Event;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -85,6 +88,8 @@ pub struct World {
     pub most_down: usize,
     /// The test orders a rolling change, so pods of members that have not left may be deleted.
     pub replaces_pods: bool,
+    /// If set, the controller of backups and restores runs too, with movers in this namespace.
+    pub mover_namespace: Option<&'static str>,
     /// Times that the operator died.
     pub crashes: u32,
     /// What the last passes said, by Database.
@@ -148,6 +153,7 @@ impl World {
             is_watching: false,
             most_down: 1,
             replaces_pods: false,
+            mover_namespace: None,
             crashes: 0,
             errors: vec![],
         }
@@ -270,7 +276,10 @@ impl World {
                 let routed = routes::reconcile(&self.operator, &key)
                     .await
                     .map_err(|error| error.to_string());
-                outcome.map(drop).and(routed.map(drop))
+                outcome
+                    .map(drop)
+                    .and(routed.map(drop))
+                    .and(self.protect(&key).await)
             };
             let outcome = tokio::select! {
                 biased;
@@ -296,6 +305,21 @@ impl World {
             self.crashes += 1;
             self.restart_operator();
         }
+    }
+
+    async fn protect(&self, key: &Key) -> Result<(), String> {
+        let (Some(namespace), caches) = (self.mover_namespace, &self.operator.caches) else {
+            return Ok(());
+        };
+        fill(&caches.backups, &self.server.list(""));
+        fill(&caches.namespaces, &self.server.list(""));
+        fill(&caches.operations, &self.server.list(""));
+        fill(&caches.stores, &self.server.list(""));
+        caches.movers.take(namespace, Event::Init);
+        caches.movers.take(namespace, Event::InitDone);
+        let controller = Protection::new(Arc::clone(&self.operator));
+        let outcome = Box::pin(controller.reconcile(key, self.epoch)).await;
+        outcome.map(drop).map_err(|error| error.to_string())
     }
 
     /// One step; whether anything changed.

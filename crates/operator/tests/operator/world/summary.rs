@@ -124,7 +124,12 @@ impl World {
                 .map(|text| text.contains("\"founded\":true"));
             lines.push(format!(
                 "secret {} {keys:?} founded {founded:?}",
-                secret.name_any()
+                // Without the UID in the name of one that was set aside.
+                secret
+                    .name_any()
+                    .split_inclusive("-before-")
+                    .next()
+                    .unwrap()
             ));
         }
         for service in self.server.list::<Service>(NAMESPACE) {

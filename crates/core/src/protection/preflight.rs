@@ -1,0 +1,79 @@
+//! Checks whether a backup can be restored onto a Database's spec, without restoring it.
+
+use backlot_api::labels;
+
+use super::{Facts, Subject, taken};
+use crate::quantity::show_bytes;
+use crate::reason::{Refusal, refuse};
+use crate::snapshot::{belongs_to, label};
+use crate::volumes;
+use crate::wanted::{Wanted, WantedComponent};
+
+const NOT_RESTORABLE: &str = "NotRestorable";
+
+fn data_component(wanted: &Wanted) -> Option<&WantedComponent> {
+    let mut components = wanted.components.iter();
+    components.find(|it| it.declared.name == wanted.manifest.bound_component())
+}
+
+/// Size of a data member's volume, including automatic growth so far.
+pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
+    let wanted = subject.wanted;
+    let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
+        belongs_to(*claim, &wanted.cluster_uid)
+            && label(*claim, labels::COMPONENT) == Some(wanted.manifest.bound_component())
+    });
+    let largest = claims.filter_map(|claim| volumes::requested(claim)).max();
+    let grown = largest.min(wanted.growth.map(|it| it.max));
+    grown
+        .max(data_component(wanted).map(|it| it.storage_bytes))
+        .unwrap_or(0)
+}
+
+/// Size of the largest backup that the volumes can restore. `None` where all members load the data while they run: the
+/// engine then compresses and replicates it, and the size of the backup proves nothing.
+pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
+    let manifest = &subject.wanted.manifest;
+    let backup = manifest
+        .backup
+        .as_ref()
+        .filter(|_| !manifest.restores_running())?;
+    let bytes = volume_bytes(subject).saturating_mul(manifest.volumes.len() as u64);
+    // A file system needs about a tenth for itself.
+    (bytes - bytes / 10).checked_div(backup.restore_space_factor.unwrap_or(1).into())
+}
+
+/// Fails if another component than that of the data members bootstraps the cluster.
+pub(super) fn check_topology(wanted: &Wanted) -> Result<(), String> {
+    let data = wanted.manifest.bound_component();
+    match wanted.root(data) {
+        root if root == data => Ok(()),
+        root => Err(format!(
+            "spec.components.{root}: a backup cannot be restored into a Database with separate voters. It can be \
+             restored into a new Database without that component"
+        )),
+    }
+}
+
+/// Fails if the newest backup cannot be restored onto the Database's own spec.
+pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
+    check_topology(subject.wanted).map_err(|why| refuse(NOT_RESTORABLE, why))?;
+    let newest = subject
+        .own(facts)
+        .into_iter()
+        .rev()
+        .find_map(|it| taken(it));
+    match newest.zip(max_backup_bytes(subject)) {
+        Some((backup, max)) if backup.bytes > max => Err(refuse(
+            NOT_RESTORABLE,
+            format!(
+                "the newest backup has {} MiB, but a restore loads all data into one member, and a volume of {} can \
+                 restore at most {} MiB. Raise spec.storage.size",
+                backup.bytes.div_ceil(1 << 20),
+                show_bytes(volume_bytes(subject)),
+                max >> 20
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
