@@ -1,5 +1,9 @@
 //! What tests and benchmarks do to members. Each fails unless the restart, the full volume or the drain was seen.
 
+use std::fs;
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+
 use anyhow::{Context as _, Result, ensure};
 
 use crate::database::{Database, LIMIT};
@@ -58,6 +62,53 @@ pub fn fill_to(database: &Database, member: &str, percent: u8) -> Result<()> {
         [ $missing -le 0 ] || fallocate -l ${{missing}}K occupied"
     );
     shell(database, member, &script).map(drop)
+}
+
+/// Freezes the file system of a member's first volume while `act` runs. Works on the local cluster only.
+///
+/// The volume is thawed after five minutes at the latest, and also if this process is killed.
+pub fn with_frozen_volume(
+    database: &Database,
+    member: &str,
+    act: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    // Only a loop device is frozen, never a file system of the host.
+    const FREEZE: &str = r#"trap '' INT TERM HUP PIPE
+        exec 9<"$0" && [ "$(stat -Lc %Hd /dev/fd/9)" = 7 ] && fsfreeze -f /dev/fd/9/ || exit 1
+        echo; read -rt 300; fsfreeze -u /dev/fd/9/"#;
+    let pod = database.kubectl.get("pod", member)?.context("no pod")?;
+    let uid = pod["metadata"]["uid"].as_str().context("no UID")?;
+    let keeper = fs::read_dir("/proc")?
+        .flatten()
+        .map(|entry| entry.path())
+        .find(|process| {
+            let has = |file, text| {
+                fs::read_to_string(process.join(file)).is_ok_and(|it| it.contains(text))
+            };
+            has("cgroup", uid) && has("cmdline", "\0keeper")
+        });
+    let keeper = keeper.context("the member has no process on this machine")?;
+    let volume = format!(
+        "{}/root{}",
+        keeper.display(),
+        volume_path(database, member)?
+    );
+    let mut freezer = Command::new("setsid")
+        .args(["-w", "bash", "-c", FREEZE, &volume])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let frozen = freezer
+        .stdout
+        .take()
+        .context("no pipe")?
+        .read_exact(&mut [0]);
+    let outcome = frozen
+        .context("the volume was not frozen")
+        .and_then(|()| act());
+    // Waiting closes the script's standard input.
+    ensure!(freezer.wait()?.success(), "fsfreeze failed for {volume}");
+    outcome
 }
 
 /// Fills a member's first volume and kills its engine; answers the file that takes the room.

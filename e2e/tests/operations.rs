@@ -35,6 +35,7 @@ const PARTS: &[(&str, Part)] = &[
         move_leader_to_the_dead,
     ),
     ("recovery of a lost majority", recover_quorum),
+    ("forced leader", force_leader),
 ];
 
 /// A member that follows.
@@ -99,5 +100,25 @@ fn recover_quorum(_: &Scene, database: &Database) -> Result<()> {
     database.wait_complete("recover")?;
     database.write(1, 10)?;
     database.wait_ready(database.profile.members)?;
+    database.verify(1, 50)
+}
+
+/// Two of three members lose their election state, and one of those two is chosen to lead.
+fn force_leader(_: &Scene, database: &Database) -> Result<()> {
+    let members = database.members()?;
+    for member in &members[..2] {
+        backlot_e2e::faults::shell(database, member, "rm /*/.backlot/election")?;
+    }
+    database
+        .kubectl
+        .run(&["delete", "pod", &members[0], &members[1]])?;
+    wait_for("the loss of the leader", LIMIT, || {
+        Ok(database.leader()?.is_none().then_some(()))
+    })?;
+    let force = json!({"recoverQuorum": {"acceptDataLoss": true, "member": members[0]}});
+    database.order("force", &force)?;
+    database.wait_complete("force")?;
+    ensure!(database.leader()?.as_ref() == Some(&members[0]));
+    database.write(1, 10)?;
     database.verify(1, 50)
 }

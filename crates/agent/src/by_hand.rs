@@ -129,9 +129,10 @@ fn make_request(
     let member = MemberName::from_env();
     let (directory, is_volume) = identity::state_directory(paths, manifest);
     let volume = identity::look(&directory, is_volume, &member.cluster_uid, &member.id);
-    let trusted = tls::Identity::load(&paths.at(layout::IDENTITY_DIR));
+    let trusted = tls::Identity::load(&paths.at(layout::IDENTITY_DIR), None);
     let ca_keys = trusted.map_err(|error| error.to_string())?.ca_keys;
     let held = view::load(&directory, &ca_keys, &member.cluster_uid)
+        .filter(|_| view::copied_from(&directory, &member).is_none())
         .ok_or("this member holds no cluster view yet")?;
     let last_good = disk::read_json(&directory.join(LAST_GOOD)).unwrap_or_default();
     let session = keeper_link::read_session(&paths.session());

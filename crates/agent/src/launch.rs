@@ -48,6 +48,7 @@ fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::err
     let _ = nix::unistd::setsid();
     nix::sys::prctl::set_child_subreaper(true)?;
     raise_oom_score();
+    process::lower_priority();
     // From here on signals are handled, and what is handled here is the default again in the
     // engine.
     let mut signals = Signals::new(PASSED_ON.iter().chain(&[SIGCHLD]))?;

@@ -114,6 +114,38 @@ pub fn is_alive(pid: Pid) -> bool {
     read_stat(pid.as_raw()).is_some_and(|(_, state)| state != 'Z' && state != 'X')
 }
 
+/// Whether a process has been silent for more ticks than `limit`. One that waits for a CPU gets five times as long.
+pub fn is_unresponsive(pid: Pid, silent_ticks: u32, limit: u32) -> bool {
+    let is_runnable = || read_stat(pid.as_raw()).is_some_and(|(_, state)| state == 'R');
+    silent_ticks > limit && (silent_ticks > 5 * limit || !is_runnable())
+}
+
+/// Whether a thread below `root` is running, or waiting for a CPU or a disk.
+pub fn has_active_thread(root: Pid) -> bool {
+    let threads = |pid| {
+        std::fs::read_dir(format!("/proc/{pid}/task"))
+            .into_iter()
+            .flatten()
+            .flatten()
+    };
+    descendants(root, &[])
+        .into_iter()
+        .flat_map(threads)
+        .filter_map(|thread| read_stat(thread.file_name().to_str()?.parse().ok()?))
+        .any(|(_, state)| matches!(state, 'R' | 'D'))
+}
+
+/// Gives this process and its future children the lowest CPU priority, so that they cannot starve the agent.
+///
+/// Priorities only rank the processes of one cgroup, so the container's share of the node is unchanged. Outside a
+/// member's container that does not hold, and nothing is changed.
+pub fn lower_priority() {
+    let init = std::fs::read_to_string("/proc/1/cmdline").unwrap_or_default();
+    if init.split('\0').nth(1) == Some("keeper") {
+        let _ = rustix::process::setpriority_process(None, 19);
+    }
+}
+
 /// Resident memory of a process in bytes.
 pub fn resident_bytes(pid: Pid) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use backlot_standard::verb::{Lane, Verb};
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::SigSet;
@@ -103,6 +104,10 @@ fn run_call(call: &VerbArguments) -> std::io::Result<CallEnd> {
         }
     };
     nix::sys::prctl::set_child_subreaper(true)?;
+    // Bulk work such as a backup must not outrank the engine.
+    if Verb::from_name(&call.verb).is_some_and(|verb| verb.default_rule().lane == Lane::Data) {
+        process::lower_priority();
+    }
     let signals = Signals::handle()?;
     if call.file_bytes > 0 {
         setrlimit(Resource::RLIMIT_FSIZE, call.file_bytes, call.file_bytes)?;

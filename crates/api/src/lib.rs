@@ -18,6 +18,7 @@ pub mod database_image;
 pub mod database_object;
 pub mod database_quota;
 mod exposure;
+mod failover;
 pub mod fleet;
 mod group;
 pub mod job;

@@ -139,8 +139,7 @@ impl Machine {
         let container = format!("{}-ghost", self.run);
         let spec = serde_json::to_value(&pod.spec)?;
         let address = self.address(pod).unwrap_or_default();
-        let arguments =
-            self.run_arguments(&pod.name_any(), &spec, &container, &address, folders)?;
+        let arguments = self.run_arguments(pod, &spec, &container, &address, folders)?;
         self.engine.run(arguments)?;
         Ok(container)
     }
@@ -245,7 +244,7 @@ impl Machine {
             &folder,
         )?;
         let address = self.address_of(&pod_name).unwrap_or_default();
-        let arguments = self.run_arguments(&pod_name, &spec, &container, &address, &volumes)?;
+        let arguments = self.run_arguments(&started.pod, &spec, &container, &address, &volumes)?;
         self.engine
             .run(arguments)
             .map(drop)
@@ -254,7 +253,7 @@ impl Machine {
 
     fn run_arguments(
         &self,
-        pod: &str,
+        pod: &Pod,
         spec: &Value,
         container: &str,
         address: &str,
@@ -279,7 +278,7 @@ impl Machine {
             "--ip",
             address,
             "--hostname",
-            pod,
+            &pod.name_any(),
         ];
         let limits = ["--pids-limit", PROCESSES, "--volume", &hosts];
         let all = fixed
@@ -288,7 +287,14 @@ impl Machine {
             .chain(&named)
             .chain(&limits);
         let mut arguments: Vec<String> = all.map(|&argument| argument.to_owned()).collect();
-        arguments.extend(pod::arguments(spec, address, volumes, &self.image)?);
+        let namespace = pod.namespace().unwrap_or_default();
+        arguments.extend(pod::arguments(
+            spec,
+            &namespace,
+            address,
+            volumes,
+            &self.image,
+        )?);
         Ok(arguments)
     }
 

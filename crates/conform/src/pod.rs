@@ -97,6 +97,7 @@ pub fn fill_secrets(
 /// image and command.
 pub fn arguments(
     spec: &Value,
+    namespace: &str,
     address: &str,
     volumes: &BTreeMap<String, PathBuf>,
     image: &str,
@@ -114,6 +115,8 @@ pub fn arguments(
     for variable in engine["env"].as_array().into_iter().flatten() {
         let value = if variable["valueFrom"]["resourceFieldRef"].is_object() {
             text(&engine["resources"]["limits"]["memory"])
+        } else if variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.namespace" {
+            namespace.to_owned()
         } else if variable["valueFrom"].is_object() {
             address.to_owned()
         } else {

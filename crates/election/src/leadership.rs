@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::register::Rule;
-use crate::{Durability, Epoch, HeartbeatAck, MemberId, Millis, Register, Replica};
+use crate::register::{Rule, leader_share};
+use crate::{Durability, Epoch, HeartbeatAck, MemberId, Millis, Register, Replica, Version};
 
 /// After how many leases a diverged copy is rebuilt though no other majority has all data, and for how many others
 /// wait until it is whole. Nothing that was confirmed under [`Durability::Async`] depends on the old copy.
@@ -31,6 +31,12 @@ pub(crate) struct Leadership {
     pub renewal: Option<(Epoch, BTreeSet<MemberId>)>,
     pub leaving: Option<Leaving>,
     pub writable: bool,
+    /// When it last waited for its own disk. The promotion timeout starts then.
+    pub stored_at: Millis,
+    /// Each voter's newest `LeaseExtended`: when it was requested, and the lease granted.
+    pub extensions: BTreeMap<MemberId, (Millis, Millis)>,
+    /// The version that last changed the lease, and the shortest lease of this leadership before it.
+    pub lease_change: Option<(Version, Millis)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,21 +67,48 @@ impl Leadership {
             renewal: None,
             leaving: None,
             writable: false,
+            stored_at: now,
+            extensions: BTreeMap::new(),
+            lease_change: None,
         }
     }
 
     /// Until when a majority of the voters helps nobody else: counted from when the heartbeats were
     /// *sent* that they answered. A sole voter needs no lease.
     pub(crate) fn lease_until(&self, leader: MemberId, register: &Register) -> Millis {
-        let heard = |voter| match self.peers.get(&voter) {
-            _ if voter == leader => Millis::MAX,
-            Some(peer) => peer.ack.sent,
-            None => self.since,
+        let granted = |voter| {
+            if voter == leader {
+                Millis::MAX
+            } else {
+                self.granted_until(voter, register)
+            }
         };
-        let mut heard: Vec<Millis> = register.voters.iter().map(heard).collect();
-        heard.sort_unstable();
-        let majority = heard.len() - register.voters.majority();
-        heard[majority].saturating_add(register.lease_of_leader())
+        let mut granted: Vec<Millis> = register.voters.iter().map(granted).collect();
+        granted.sort_unstable();
+        granted[granted.len() - register.voters.majority()]
+    }
+
+    /// The end of one voter's grant. A longer lease counts only after the voter has stored it.
+    fn granted_until(&self, voter: MemberId, register: &Register) -> Millis {
+        let shortest = self.shortest_lease(register);
+        let has_lease = |ack: &HeartbeatAck| {
+            self.lease_change
+                .is_none_or(|(version, _)| ack.version >= version)
+        };
+        let acknowledged = match self.peers.get(&voter) {
+            Some(peer) if has_lease(&peer.ack) => peer.ack.sent + register.lease_of_leader(),
+            Some(peer) => peer.ack.sent + leader_share(shortest),
+            None => self.since + leader_share(shortest),
+        };
+        let extension = self.extensions.get(&voter);
+        acknowledged
+            .max(extension.map_or(0, |(sent, lease)| sent + leader_share(shortest.min(*lease))))
+    }
+
+    /// The shortest lease that a voter may have stored during this leadership.
+    pub(crate) fn shortest_lease(&self, register: &Register) -> Millis {
+        self.lease_change
+            .map_or(register.lease, |(_, earlier)| earlier.min(register.lease))
     }
 
     pub(crate) fn wake_at(&self) -> Millis {
@@ -155,7 +188,7 @@ impl Leadership {
             let heard = self.peers.iter().filter(move |(_, peer)| answers(peer));
             heard.filter(|(voter, _)| register.voters.contains(**voter))
         };
-        let leases = |peer: &Peer| now.saturating_sub(peer.since) / register.lease;
+        let leases = |peer: &Peer| now.saturating_sub(peer.since) / register.pace();
         // Its old copy may be the only other one until the new one is whole.
         let is_copied =
             |peer: &Peer| peer.ack.replica == Replica::CatchingUp && leases(peer) < time;

@@ -30,6 +30,7 @@ impl Participant {
         } else if self.begin_term(now, out) {
             if settled {
                 self.change_rule(now, out);
+                self.change_lease(now, out);
             }
             self.order_to_lead();
         }
@@ -46,7 +47,7 @@ impl Participant {
             return;
         };
         leadership.writable |= takes_writes;
-        let patience = leadership.since + LEASES_TO_PROMOTE * register.lease;
+        let patience = leadership.stored_at + LEASES_TO_PROMOTE * register.lease;
         let lease = register.lease;
         if leadership.leaving.is_some() {
         } else if !runs || !leadership.writable && now >= patience {
@@ -152,7 +153,10 @@ impl Participant {
         }
         // Whoever waits for a successor to receive everything wants to know at once.
         let hurry = if leadership.leaving.is_some() { 6 } else { 1 };
-        leadership.heartbeat_at = now + (register.heartbeat() / hurry).max(1);
+        let interval = register
+            .heartbeat()
+            .min(leadership.shortest_lease(register) / 5);
+        leadership.heartbeat_at = now + (interval / hurry).max(1);
         let Some((leadership, register)) = self.leadership() else {
             return;
         };
@@ -271,12 +275,18 @@ impl Participant {
         }
     }
 
-    /// The voter that is ready and has the most data.
+    /// The voter that is ready and has the most data; preferably one that can serve.
     pub(crate) fn best_successor(&self, now: Millis) -> Option<MemberId> {
         let (leadership, register) = self.leadership()?;
         let voters = register.voters.iter();
         let ready = voters.filter(|voter| leadership.is_ready(*voter, register, now));
-        ready.max_by_key(|voter| leadership.offset(*voter))
+        let is_fit = |voter| {
+            leadership
+                .peers
+                .get(&voter)
+                .is_some_and(|peer| !peer.ack.unfit)
+        };
+        ready.max_by_key(|voter| (is_fit(*voter), leadership.offset(*voter)))
     }
 
     fn leave(&mut self, successor: Option<MemberId>, until: Millis, now: Millis) {

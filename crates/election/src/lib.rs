@@ -24,6 +24,7 @@ mod chain;
 mod engine;
 mod leadership;
 mod leading;
+mod lease;
 mod membership;
 mod message;
 mod participant;
@@ -34,6 +35,7 @@ mod voting;
 
 pub use chain::{Chain, Position};
 pub use engine::{Acks, Engine, Order};
+pub use lease::{FIRST_KEEPALIVE, KEEPALIVE_INTERVAL};
 pub use message::{Claim, Heartbeat, HeartbeatAck, Message, Promise, Replica};
 pub use participant::{Effects, Input, Participant, Promised, Stored};
 pub use register::{Durability, MemberId, Register, Version, View, Voters};

@@ -12,7 +12,7 @@ use crate::register::Rule;
 use crate::{Durability, Epoch, MemberId, Millis, Voters};
 
 /// By how much epochs rise when a lost majority is given up.
-const RECOVERY: Epoch = 1 << 20;
+pub(crate) const RECOVERY: Epoch = 1 << 20;
 
 impl Participant {
     /// Goes the next step towards the wanted rule; called while the present value is settled.

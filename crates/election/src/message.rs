@@ -31,6 +31,27 @@ pub enum Message {
     Heartbeat(Heartbeat),
     /// I heard.
     HeartbeatAck(HeartbeatAck),
+    /// Replaces heartbeats while the leader waits for its disk.
+    ExtendLease {
+        /// The leader's term.
+        term: Epoch,
+        /// When it was sent, by the leader's clock.
+        sent: Millis,
+    },
+    /// Answers `ExtendLease`, and heartbeats while the voter waits for its disk.
+    LeaseExtended {
+        /// From the request.
+        term: Epoch,
+        /// From the request.
+        sent: Millis,
+        /// The lease that the voter honors even if it restarts now.
+        lease: Millis,
+    },
+    /// The sender is writing a vote to disk, so the election needs more time.
+    VotePending {
+        /// The epoch of the vote.
+        epoch: Epoch,
+    },
     /// I promised a higher epoch.
     Refused {
         /// That epoch.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::candidacy::Candidacy;
 use crate::leadership::Leadership;
+use crate::membership::RECOVERY;
 use crate::{
     Acks, Chain, Durability, Engine, Epoch, Heartbeat, MemberId, Message, Millis, Order, Position,
     Register, View, Voters,
@@ -49,6 +50,18 @@ impl Stored {
     pub fn refounded(&self, member: MemberId, durability: Durability, lease: Millis) -> Self {
         // Beyond elections that it has not heard of.
         Self::alone_since(self.promised.epoch + 1000, member, durability, lease)
+    }
+
+    /// Like [`Self::refounded`], on an administrator's order. The new term is far beyond `newest_term`, so elections
+    /// among members that are cut off cannot overtake it.
+    #[must_use]
+    pub fn forced(&self, member: MemberId, newest_term: Epoch, lease: Millis) -> Self {
+        let epoch = self.promised.epoch.max(newest_term) + RECOVERY;
+        let durability = self
+            .register
+            .as_ref()
+            .map_or(Durability::Async, |it| it.durability);
+        Self::alone_since(epoch, member, durability, lease)
     }
 
     fn alone_since(epoch: Epoch, member: MemberId, durability: Durability, lease: Millis) -> Self {
@@ -115,7 +128,8 @@ pub enum Input {
 /// What to do, in this order: store, then send, then bring the engine to [`Participant::order`].
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Whether [`Participant::stored`] changed and must be on disk before anything else happens. If
+    /// Whether [`Participant::stored`] changed and must be on disk before the next step and before the messages
+    /// are sent; [`Participant::while_storing`] keeps leases alive meanwhile. If
     /// that fails, the member must stop taking part: what it did not store, it may not say.
     pub store: bool,
     /// To whom, and what.
@@ -155,6 +169,8 @@ pub struct Participant {
     pub(crate) lease: Lease,
     /// When it stands for election, if nothing is heard until then.
     pub(crate) stand_at: Millis,
+    /// See [`Self::prefer_previous_leader`]; 0 once that is over.
+    pub(crate) stand_not_before: Millis,
     /// The newest heartbeat of a leader that it accepts.
     pub(crate) heard: Option<Heartbeat>,
     /// What it last told the candidate or the leader that it serves.
@@ -190,6 +206,7 @@ impl Participant {
             role: Role::Follower,
             lease,
             stand_at: 0,
+            stand_not_before: 0,
             heard: None,
             told: None,
             engine: Engine::default(),
@@ -202,6 +219,21 @@ impl Participant {
         started.stand_after(granted, now);
         started.go_on_alone(now);
         started
+    }
+
+    /// For a cold start: delays this member's candidacy until `until`. The previous leader stands as soon as it knows
+    /// its position, and so wins a tie. That preserves data that an engine does not replicate.
+    pub fn prefer_previous_leader(&mut self, until: Millis) {
+        self.stand_not_before = until;
+        self.stand_after(0, self.lease.until);
+    }
+
+    fn on_engine(&mut self, engine: Engine, now: Millis) {
+        self.engine = engine;
+        let led_last = self.register().is_some_and(|it| it.leader == self.id);
+        if led_last && engine.offset.is_some() && std::mem::take(&mut self.stand_not_before) > now {
+            self.stand_after(0, now.max(self.lease.until));
+        }
     }
 
     fn go_on_alone(&mut self, now: Millis) {
@@ -236,9 +268,9 @@ impl Participant {
         }
         match input {
             Input::Tick => {}
-            Input::Engine(engine) => self.engine = engine,
+            Input::Engine(engine) => self.on_engine(engine, now),
             Input::View(view) => {
-                if view.generation > self.view.generation {
+                if view.generation >= self.view.generation {
                     self.view = view;
                 }
             }
@@ -267,6 +299,12 @@ impl Participant {
             Message::Promise(promise) => self.on_promise(from, promise, now),
             Message::Heartbeat(heartbeat) => self.on_heartbeat(from, heartbeat, now, out),
             Message::HeartbeatAck(ack) => self.on_heartbeat_ack(from, ack, now),
+            Message::ExtendLease { .. }
+            | Message::LeaseExtended { .. }
+            | Message::VotePending { .. } => {
+                let durable = self.stored.clone();
+                self.on_keepalive(&durable, from, &message, now, out);
+            }
             Message::Refused { promised, to } => self.on_refused(from, promised, to, out),
             Message::Resign { epoch, successor } => {
                 self.on_resign(from, epoch, successor, now, out);
@@ -340,7 +378,7 @@ impl Participant {
     pub(crate) fn stand_after(&mut self, pause: Millis, now: Millis) {
         self.stand_at = match &self.stored.register {
             Some(register) if register.voters.contains(self.id) => {
-                now + pause + register.stagger(self.id)
+                (now + pause).max(self.stand_not_before) + register.stagger(self.id)
             }
             _ => Millis::MAX,
         };

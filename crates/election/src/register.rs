@@ -104,17 +104,22 @@ impl Register {
     /// How long a leader may take writes after it sent the heartbeat that a majority answered: the
     /// lease, by a clock that is up to 1 % slow, without the time that killing an engine takes.
     pub fn lease_of_leader(&self) -> Millis {
-        self.lease - self.lease / 100 - self.lease / 6
+        leader_share(self.lease)
+    }
+
+    /// The base of all times that do not affect safety. A long lease does not slow down elections or switchovers.
+    pub(crate) fn pace(&self) -> Millis {
+        self.lease.min(2000)
     }
 
     /// Pause between two heartbeats.
     pub fn heartbeat(&self) -> Millis {
-        self.lease / 5
+        self.pace() / 5
     }
 
     /// How long a candidate is left alone.
     pub fn patience(&self) -> Millis {
-        self.lease / 3
+        self.pace() / 3
     }
 
     /// Pause before a voter stands: nobody does at the same moment, and nobody before the others had
@@ -125,8 +130,13 @@ impl Register {
             .iter()
             .take_while(|voter| *voter <= member)
             .count();
-        self.lease / 25 * place as Millis
+        self.pace() / 25 * place as Millis
     }
+}
+
+/// See [`Register::lease_of_leader`].
+pub(crate) fn leader_share(lease: Millis) -> Millis {
+    lease - lease / 100 - lease / 6
 }
 
 /// The members that vote.
@@ -204,6 +214,8 @@ pub struct View {
     pub learners: BTreeSet<MemberId>,
     /// When a write shall count as done.
     pub durability: Durability,
+    /// The desired lease; `None` keeps the current one.
+    pub lease: Option<Millis>,
 }
 
 impl View {

@@ -163,7 +163,7 @@ impl Participant {
             out.store = true;
         }
         self.role = Role::Follower;
-        self.votes_in_vain = 0;
+        (self.votes_in_vain, self.stand_not_before) = (0, 0);
         self.lease = Lease {
             holder: Some(from),
             epoch,

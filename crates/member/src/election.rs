@@ -41,6 +41,7 @@ pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
     };
     View {
         generation: view.generation,
+        lease: group.lease_milliseconds,
         voters: ids(true).collect(),
         learners: ids(false).collect(),
         durability: match view.durability {

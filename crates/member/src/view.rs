@@ -20,6 +20,9 @@ pub enum Refusal {
         /// Cluster of this member.
         ours: String,
     },
+    /// It is for a Database in another namespace.
+    #[error("the view is for namespace {0}, but this member runs in another namespace")]
+    Namespace(String),
     /// It cannot be read.
     #[error("the view cannot be read: {0}")]
     Unreadable(String),
@@ -58,6 +61,15 @@ pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
         });
     }
     Ok(view)
+}
+
+/// Refuses a view of another namespace. A restored copy has the keys and the cluster UID of the original, but must
+/// never use the original's addresses.
+pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refusal> {
+    match (&view.namespace, own) {
+        (Some(theirs), Some(own)) if theirs != own => Err(Refusal::Namespace(theirs.clone())),
+        _ => Ok(()),
+    }
 }
 
 /// Whether what a view says of the link may replace what is held. An operator whose objects were restored from a backup gives

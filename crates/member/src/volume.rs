@@ -62,6 +62,15 @@ impl Volume {
         Self::Foreign { message }
     }
 
+    /// A volume from another namespace, of an engine that is not relocatable.
+    pub fn copied_from(namespace: &str) -> Self {
+        let message = format!(
+            "the volume was copied from namespace {namespace}, and this engine could connect to the original \
+             members by addresses stored in its data. Restore a Backup with spec.restoreFrom instead"
+        );
+        Self::Foreign { message }
+    }
+
     /// Whether what the agent stored on it may be gone on with.
     pub fn is_own(&self) -> bool {
         matches!(self, Self::None | Self::Ours { .. })

@@ -32,6 +32,12 @@ pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
 /// The last of those that follow it, for a link's `otherPorts`.
 pub const LAST_TUNNEL_PORT: u16 = TUNNEL_PORT + 3;
 
+/// The ALPN protocol that a client of [`AGENT_PORT`] offers. An agent in any other namespace fails the handshake,
+/// even if it has copies of the right certificates.
+pub fn agent_protocol(namespace: &str) -> Vec<u8> {
+    format!("backlot/{namespace}").into_bytes()
+}
+
 /// Environment variables that the pod template gives the agent; everything else comes with the
 /// cluster view.
 pub mod env {
@@ -41,6 +47,8 @@ pub mod env {
     pub const DATABASE: &str = "BACKLOT_DATABASE";
     /// The cluster's UID: a view or peer of another cluster is refused.
     pub const CLUSTER_UID: &str = "BACKLOT_CLUSTER_UID";
+    /// The pod's namespace (downward API). Unlike keys and volumes, it is not copied by a namespace restore.
+    pub const NAMESPACE: &str = "BACKLOT_NAMESPACE";
     /// The pod's present IP address (downward API).
     pub const POD_IP: &str = "BACKLOT_POD_IP";
     /// Memory limit of the container in bytes (downward API). A view may already speak of a limit

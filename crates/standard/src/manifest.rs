@@ -248,6 +248,9 @@ pub struct Membership {
     /// Whether the engine counts votes: shrinking and disruption then keep a majority of its own
     /// membership.
     pub quorum: bool,
+    /// Whether a copy of a volume may start in another namespace: the engine uses no peer address stored in its data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relocatable: bool,
     /// Range of the numeric ids that the engine accepts.
     pub ids: IdRange,
 }
@@ -465,7 +468,7 @@ pub enum Signal {
 pub struct Security {
     /// Writable directories (emptyDir), e.g. `/tmp`. `/run/db` is always there, in memory.
     pub scratch: Vec<String>,
-    /// Size of `/dev/shm` in bytes; 0 leaves the runtime's default.
+    /// Minimum size of `/dev/shm`, which grows with the memory limit; 0 leaves the runtime's default.
     pub shared_memory_bytes: u64,
     /// Numeric user id when the platform assigns none; must not be 0.
     pub uid: Option<u32>,

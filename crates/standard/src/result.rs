@@ -28,12 +28,34 @@ pub struct VerbResult {
     /// With exit code 22: what stands in the way.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<Blocker>,
-    /// For people.
+    /// Problems that did not stop the verb. They appear in the database's status and events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// From `health`: what a disruption of this member would lose or interrupt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub risks: Vec<Risk>,
     /// What went wrong, for exit codes 20 to 31.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<VerbError>,
+}
+
+/// What a disruption of a member would lose or interrupt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Risk {
+    /// The disruption that has this consequence.
+    pub on: Disruption,
+    /// The consequence, naming the user's objects.
+    pub message: String,
+}
+
+/// A disruption of one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Disruption {
+    /// The member's engine restarts.
+    Restart,
+    /// Another member takes over from this leader.
+    LeaderChange,
 }
 
 /// How far long work is.
@@ -302,6 +324,8 @@ pub enum ProcessHealth {
     Starting,
     /// It does not answer and should be restarted.
     Hung,
+    /// It answers that it cannot serve any client, and a restart would help.
+    Stuck,
 }
 
 /// The engine's verdict on its cluster.

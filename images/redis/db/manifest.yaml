@@ -1,10 +1,11 @@
 # Redis elects nobody, so the members' agents do. The engine always starts without taking writes.
-standard: "0.10"
+standard: "0.12"
 engine: redis
 version: 7.0.15
 components:
   - {name: data, leader: one, members: {min: 1, default: 3, max: 7}, minimumMemoryBytes: 67108864}
 elections: agent
+membership: {relocatable: true}
 durability: [{level: Async, confirms: received}]
 ports:
   - {name: client, port: 6379, purpose: client}
@@ -56,8 +57,11 @@ links:
     Stretch: Members elect within one site. Use a Mirror
     Peer: Redis takes writes in one place only. Use a Mirror, and switch over
 resize: [cpu, memory]
-# A fence waits for an engine that loads.
-verbs: {can-disrupt: {runsOn: leader}, fence: {timeoutSeconds: 5}, found: {engine: running}}
+verbs:
+  can-disrupt: {runsOn: leader}
+  fence: {timeoutSeconds: 5} # waits for an engine that loads
+  found: {engine: running}
+  prepare: {timeoutSeconds: 3600} # loads the data after a failed start
 config:
   active-expire-effort: {type: integer, apply: live, default: 1, minimum: 1, maximum: 10,
     description: How hard to look for keys that have expired}

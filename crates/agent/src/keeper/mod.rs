@@ -378,7 +378,8 @@ impl<'a> Keeper<'a> {
         if let Some(pilot) = &mut self.pilot {
             pilot.silent_ticks += 1;
             let late = !pilot.ready && now > pilot.started + READY_MS;
-            if (pilot.ready && pilot.silent_ticks > SILENT_TICKS) || late || pilot.is_broken() {
+            let silent = process::is_unresponsive(pilot.pid, pilot.silent_ticks, SILENT_TICKS);
+            if (pilot.ready && silent) || late || pilot.is_broken() {
                 log::event(
                     Level::Error,
                     "the pilot does not answer, killing it",

@@ -131,6 +131,7 @@ mod tests {
             id: id.to_owned(),
             cluster_uid: cluster_uid.to_owned(),
             address: String::new(),
+            namespace: None,
             memory_limit: 0,
             is_from_snapshot,
         }

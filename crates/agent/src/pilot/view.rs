@@ -6,13 +6,13 @@
 
 use std::path::Path;
 
-use backlot_member::view::{Refusal, compare, read};
+use backlot_member::view::{Refusal, check_namespace, compare, read};
 use backlot_standard::view::{ClusterView, SignedView};
 use base64::Engine as _;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
 use crate::log::{self, Level};
-use crate::pilot::disk;
+use crate::pilot::{MemberName, disk};
 
 /// File name in the agent's state directory.
 pub const FILE: &str = "view.json";
@@ -50,6 +50,15 @@ pub fn load(state: &Path, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Option<Held
             log::event(Level::Warn, message, &[("error", error)]);
         })
         .ok()
+}
+
+/// The namespace of the stored view, if it is not this member's. The signature is not checked, because the answer
+/// permits nothing and the keys may have changed.
+pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
+    let signed: SignedView = disk::read_json(&state.join(FILE))?;
+    let view: ClusterView = serde_json::from_str(&signed.payload).ok()?;
+    check_namespace(&view, member.namespace.as_deref()).err()?;
+    view.namespace
 }
 
 fn verify(signed: SignedView, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Result<Held, Refusal> {

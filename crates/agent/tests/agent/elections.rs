@@ -28,19 +28,20 @@ exit 0
 "#;
 
 /// Three members.
-struct Group {
-    members: Vec<TestMember>,
+pub struct Group {
+    pub hang_timeout_seconds: Option<u32>,
+    pub members: Vec<TestMember>,
     generation: u64,
     durability: DurabilityLevel,
 }
 
 impl Group {
     /// Starts the members; the first founds, the others are cloned and get their votes.
-    fn start() -> Self {
+    pub fn start() -> Self {
         Self::start_with(3)
     }
 
-    fn start_with(count: u32) -> Self {
+    pub fn start_with(count: u32) -> Self {
         Self::start_of(VERBS, count)
     }
 
@@ -61,6 +62,7 @@ impl Group {
         let mut group = Self {
             members,
             generation: 1,
+            hang_timeout_seconds: None,
             durability: DurabilityLevel::Quorum,
         };
         let founder = &group.members[0];
@@ -79,10 +81,11 @@ impl Group {
     }
 
     /// Shows everybody a newer view, in which the second and third member are in this state.
-    fn show(&mut self, state: MemberState) {
+    pub fn show(&mut self, state: MemberState) {
         self.generation += 1;
         let mut view = elected(view(self.generation, true));
         view.durability = Some(self.durability);
+        view.hang_timeout_seconds = self.hang_timeout_seconds;
         view.members = (0..)
             .zip(&self.members)
             .map(|(ordinal, of)| {
@@ -104,7 +107,7 @@ impl Group {
     }
 
     /// The newest term that anybody knows.
-    fn term(&self) -> u64 {
+    pub fn term(&self) -> u64 {
         let registers = self
             .members
             .iter()
@@ -113,7 +116,7 @@ impl Group {
     }
 
     /// The member that takes writes, once there is one besides `former`.
-    fn wait_for_leader(&self, former: Option<usize>) -> usize {
+    pub fn wait_for_leader(&self, former: Option<usize>) -> usize {
         let leader = || {
             let others = (0..3).filter(|index| Some(*index) != former);
             others
@@ -156,7 +159,7 @@ fn follows(member: &TestMember) -> bool {
         && !member.calls("follow").is_empty()
 }
 
-fn takes_writes(member: &TestMember) -> bool {
+pub fn takes_writes(member: &TestMember) -> bool {
     member.engine().is_some() && member.path("run/db/writable").exists()
 }
 

@@ -32,6 +32,7 @@ pub struct TestMember {
     directory: tempfile::TempDir,
     pub name: String,
     pub host: String,
+    pub namespace: &'static str,
     pub authority: Arc<Authority>,
     pub operator: Client,
     pub port: u16,
@@ -107,6 +108,7 @@ impl TestMember {
             directory,
             name: name.to_owned(),
             host: host.to_owned(),
+            namespace: "shop",
             authority,
             operator: operator.towards(name, host),
             port,
@@ -177,6 +179,7 @@ impl TestMember {
             )
             .env("BACKLOT_MEMBER", &self.name)
             .env("BACKLOT_CLUSTER_UID", UID)
+            .env("BACKLOT_NAMESPACE", self.namespace)
             .env("BACKLOT_POD_IP", &self.host);
         command
     }
@@ -443,11 +446,14 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         digest: String::new(),
         cluster_uid: UID.to_owned(),
         cluster_name: "orders".to_owned(),
+        namespace: None,
+        hang_timeout_seconds: None,
         log_archive: false,
         restoring: false,
         tls: None,
         accounts: vec![],
         sealed: None,
+        recovery_key: None,
         link: None,
         rotation: None,
         monitor: None,

@@ -92,10 +92,13 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
     })
 }
 
-pub(super) fn recover_quorum(group: &Group<'_>, step: &mut Step) -> Course {
+pub(super) fn recover_quorum(group: &Group<'_>, member: Option<&str>, step: &mut Step) -> Course {
     if group.record.lease_milliseconds.is_none() {
         let why = "this Database's engine keeps its own quorum, or it was made without elections";
         return Refused("NotSupported", why.to_owned());
+    }
+    if let Some(member) = member {
+        return force_leader(group, member, step);
     }
     let voters = voters(group);
     let takes_part = |member: &str| {
@@ -142,6 +145,63 @@ pub(super) fn recover_quorum(group: &Group<'_>, step: &mut Step) -> Course {
     )
 }
 
+/// Makes `member` the leader without an election. Refused while any member accepts writes.
+fn force_leader(group: &Group<'_>, member: &str, step: &mut Step) -> Course {
+    let members = &group.record.members;
+    if !members
+        .iter()
+        .any(|it| it.name == member && it.state == MemberState::Joined)
+    {
+        let why = format!(
+            "spec.recoverQuorum.member: {member} is not a joined member. Choose one from status.groups"
+        );
+        return Refused("NoSuchMember", why);
+    }
+    match group.acting_leader() {
+        Some(leader) if leader == member && step.status.to.is_some() => {
+            return Complete(format!(
+                "{member} is the leader; the other members copy its data"
+            ));
+        }
+        Some(leader) => {
+            let why = format!("{leader} is the leader. Use a switchover to choose another one");
+            return Refused("NothingLost", why);
+        }
+        None => {}
+    }
+    if !group.is_running(member) {
+        let why = format!(
+            "the engine of {member} is not running. Check its log, or choose another member"
+        );
+        return Waits("MemberUnhealthy", why);
+    }
+    // The term is recorded first. The agent uses it to recognize a repeated request.
+    if let Some(term) = step.status.epoch {
+        step.requests.push(Request {
+            id: None,
+            member: member.to_owned(),
+            verb: Verb::Recover,
+            subject: None,
+            reason: Reason::Restart,
+            params: Map::from_iter([("forceAfterTerm".to_owned(), json!(term))]),
+        });
+    } else {
+        let elections = members
+            .iter()
+            .filter_map(|it| group.status(&it.name)?.election.as_ref());
+        step.status.epoch = Some(
+            elections
+                .map(|it| it.term)
+                .fold(group.record.epoch, u64::max),
+        );
+        step.status.to = Some(member.to_owned());
+    }
+    Waits(
+        "Recovering",
+        format!("{member} is becoming the leader without an election"),
+    )
+}
+
 /// Members that have data and can vote; `Err` until every other one is known to be lost.
 fn who_is_left<'a>(
     group: &'a Group<'_>,
@@ -177,7 +237,8 @@ fn who_is_left<'a>(
     let why = if group.status(silent).is_some() {
         format!(
             "{silent} is there, and its engine does not run: see the Database's conditions. Repair it; or, to \
-             give up what only it has, delete its claim and its pod"
+             give up what only it has, delete its claim and its pod. To continue from the data of one member, \
+             create an Operation with spec.recoverQuorum.member"
         )
     } else {
         format!(

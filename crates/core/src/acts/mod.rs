@@ -280,7 +280,11 @@ fn act(
         (_, Some((it, group)), ..) => maintain::maintain(group, &it.task, &uid, step),
         (_, _, Some(it), Some(group)) => leadership::switch_over(group, it, step),
         (_, _, None, Some(group)) if spec.recover_quorum.is_some() => {
-            leadership::recover_quorum(group, step)
+            let member = spec
+                .recover_quorum
+                .as_ref()
+                .and_then(|it| it.member.as_deref());
+            leadership::recover_quorum(group, member, step)
         }
         _ => Refused(
             "NotSupported",

@@ -19,6 +19,12 @@ use crate::reason::{Activity, stuck, working};
 use crate::snapshot::Observed;
 use crate::{founding_record, pods};
 
+/// The lease that the leader has applied.
+fn reported_lease(group: &Group<'_>) -> Option<u64> {
+    let leader = group.status(&group.acting_leader()?)?;
+    leader.election.as_ref()?.lease_milliseconds
+}
+
 /// Names a leader when there is none. Busy until then.
 pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let is_ours = group.wanted.manifest.elections == Elections::Agent
@@ -26,6 +32,7 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     let elects = group.record.lease_milliseconds.is_some();
     if elects {
         tell_of_promises(group, plan);
+        next.lease_milliseconds = reported_lease(group).or(next.lease_milliseconds);
     }
     if !is_ours || elects || group.record.leader.is_some() {
         return Progress::Settled;

@@ -4,6 +4,7 @@ mod keys;
 
 use std::collections::BTreeMap;
 
+use backlot_api::labels::LINK_NAMESPACE;
 use backlot_api::link::{Door, LinkHalfSpec, LinkRole, Linked};
 use backlot_standard::link::{Link, LinkView};
 use k8s_openapi::api::core::v1::Secret;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::gates;
-use crate::snapshot::{Snapshot, entry};
+use crate::snapshot::{Snapshot, annotation, entry};
 pub(crate) use keys::Keys;
 
 /// How much the serial rises when a cluster joins: members then refuse a record of before, and the end of that, too.
@@ -43,9 +44,15 @@ impl LinkRecord {
     /// Its key in the cluster's Secret. It does not pass to a cluster that is restored in place.
     pub const ENTRY: &str = "link.json";
 
-    /// The one that a cluster's Secret has.
+    /// The one that a cluster's Secret has. In a Secret that was copied from another namespace the link is over,
+    /// so the copy gets neither the tunnel's keys nor the peer's address.
     pub fn of(secret: Option<&Secret>) -> Option<Self> {
-        serde_json::from_slice(entry(secret?, Self::ENTRY)?).ok()
+        let secret = secret?;
+        let record: Self = serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()?;
+        let recorded_in = annotation(secret, LINK_NAMESPACE);
+        let is_copied =
+            recorded_in.is_some() && recorded_in != secret.metadata.namespace.as_deref();
+        Some(if is_copied { record.ended() } else { record })
     }
 
     pub(crate) fn within(snapshot: &Snapshot) -> Option<Self> {

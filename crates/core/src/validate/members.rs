@@ -1,6 +1,7 @@
 //! Rules of names, components, numbers of members, and what a write survives.
 
-use backlot_standard::manifest::DurabilityLevel;
+use backlot_standard::manifest::{DurabilityLevel, Elections};
+use backlot_standard::verb::Verb;
 use kube::ResourceExt;
 
 use super::draft::{Draft, Part};
@@ -82,6 +83,21 @@ fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
         return None;
     };
     Some(refuse("MembersRefused", message))
+}
+
+/// Refuses a lease for an engine whose leader the agents do not elect.
+pub(super) fn lease_applies(draft: &Draft<'_>) -> Vec<Refusal> {
+    let manifest = &draft.image.manifest;
+    let agents_elect =
+        manifest.elections == Elections::Agent && draft.image.verbs.contains(&Verb::Fence);
+    if agents_elect || draft.spec.failover.lease_seconds.is_none() {
+        return vec![];
+    }
+    let message = format!(
+        "spec.failover.leaseSeconds: {} does not use Backlot's leader election. Remove the field",
+        manifest.engine
+    );
+    vec![refuse("LeaseRefused", message)]
 }
 
 pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {

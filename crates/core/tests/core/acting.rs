@@ -155,3 +155,28 @@ fn a_majority_is_given_up_only_when_its_loss_is_proven() {
     assert_eq!(world.members().len(), 3, "lost members were replaced");
     assert!(world.condition("Ready").starts_with("True"));
 }
+
+#[test]
+fn a_member_is_forced_to_lead_only_while_there_is_no_leader() {
+    let force =
+        |member| operation(&json!({"recoverQuorum": {"acceptDataLoss": true, "member": member}}));
+    let mut world = World::ready(Shape::Elected, json!({"members": 3}));
+    for (member, refusal) in [
+        ("orders-2", "True NothingLost"),
+        ("orders-9", "True NoSuchMember"),
+    ] {
+        let mut act = force(member);
+        assert_eq!(step(&world, &mut act).requests, []);
+        assert!(says(&act, "Failed").starts_with(refusal));
+    }
+    for lost in ["orders-0", "orders-1"] {
+        world.unschedulable.insert(lost.into());
+        world.remove_pod(lost);
+    }
+    world.step();
+    let mut act = force("orders-2");
+    assert_eq!(step(&world, &mut act).requests, []);
+    let asked = step(&world, &mut act).requests;
+    assert_eq!((asked.len(), asked[0].member.as_str()), (1, "orders-2"));
+    assert!(asked[0].params["forceAfterTerm"].is_u64());
+}

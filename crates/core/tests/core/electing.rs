@@ -86,3 +86,11 @@ fn databases_from_before_elections_keep_the_leader_that_was_named() {
     let status = view.database.status.unwrap();
     assert_eq!(status.groups[0].lease_milliseconds, None);
 }
+
+#[test]
+fn a_lease_is_refused_for_an_engine_with_its_own_elections() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.edit(json!({"failover": {"leaseSeconds": 5}}));
+    world.step();
+    assert!(world.condition("Ready").contains("LeaseRefused"));
+}

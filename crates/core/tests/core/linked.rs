@@ -302,3 +302,18 @@ fn a_fence_is_named_before_the_members_that_it_keeps_from_serving() {
         "{summary}"
     );
 }
+
+#[test]
+fn a_secret_that_was_copied_from_another_namespace_has_no_link() {
+    let mut world = World::ready(Shape::Elected, json!({"members": 3}));
+    go_through(&mut world, 1..=1);
+    let mut secret = world.objects.secret.as_deref().unwrap().clone();
+    let key = backlot_api::labels::LINK_NAMESPACE.to_owned();
+    secret.annotations_mut().insert(key, "shop".to_owned());
+    for (namespace, is_copy) in [("shop", false), ("staging", true)] {
+        secret.metadata.namespace = Some(namespace.to_owned());
+        let record = LinkRecord::of(Some(&secret)).unwrap();
+        assert_eq!(record.is_over(), is_copy);
+        assert_eq!(json!(record)["keys"].is_null(), is_copy);
+    }
+}

@@ -167,6 +167,7 @@ impl Group {
             self.step(
                 member,
                 Input::View(View {
+                    lease: None,
                     generation,
                     voters,
                     learners,

@@ -102,6 +102,7 @@ impl Member {
 /// The operator's next view.
 fn wants(voters: Voters, durability: Durability) -> Input {
     Input::View(View {
+        lease: None,
         generation: 2,
         voters,
         learners: [].into(),

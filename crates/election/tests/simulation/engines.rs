@@ -14,7 +14,7 @@ impl World {
                 self.writes += 1;
                 let database = &mut self.members[index].database;
                 database.log.push(self.writes);
-                if self.chance.percent(1) {
+                if self.faults_until > 0 && self.chance.percent(1) {
                     database.drop_old();
                 }
                 self.answer_clients(index);
@@ -168,6 +168,16 @@ impl World {
         let Some(participant) = member.participant.as_ref().filter(|_| member.boot == boot) else {
             return;
         };
+        if member.slow_disk.is_writing() {
+            // The order in memory is not published yet.
+            return self.after(
+                100,
+                Event::EngineStarts {
+                    member: index,
+                    boot,
+                },
+            );
+        }
         member.database.running = true;
         let (number, order) = participant.order();
         let order = order.clone();

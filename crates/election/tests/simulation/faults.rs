@@ -124,7 +124,7 @@ impl World {
         });
     }
 
-    fn want(&mut self, voters: Voters) {
+    pub fn want(&mut self, voters: Voters) {
         self.tell(|| {
             format!(
                 "the operator wants {:?} of {voters:?}",

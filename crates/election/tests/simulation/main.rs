@@ -20,6 +20,8 @@ mod database;
 mod engines;
 mod faults;
 mod laws;
+mod network;
+mod stress;
 mod world;
 
 use std::env;

@@ -11,14 +11,15 @@ use slab::Slab;
 use crate::chance::Chance;
 use crate::database::{Database, Mode};
 use crate::laws::{Laws, state};
+use crate::stress::{SlowDisk, Stress};
 
 pub const LEASE: Millis = 1500;
 /// How long things go wrong; then everything must heal.
 const FAULTS_UNTIL: Millis = 12_000;
-/// A copy that nobody else can replace is rebuilt after 40 leases only.
-const HEALED_UNTIL: Millis = FAULTS_UNTIL + 60 * LEASE;
 
+#[derive(Clone)]
 pub struct Member {
+    pub slow_disk: SlowDisk,
     pub id: MemberId,
     pub disk: Stored,
     /// `None`: the process is down.
@@ -100,10 +101,15 @@ pub enum Event {
         generation: u64,
     },
     Fault,
+    Stress(Stress),
 }
 
 pub struct World {
     pub now: Millis,
+    /// How long members that start wait for the previous leader.
+    pub cold_start: Millis,
+    pub faults_until: Millis,
+    pub time_to_heal: Millis,
     pub chance: Chance,
     pub members: Vec<Member>,
     /// Pairs from → to that hear nothing of each other.
@@ -145,6 +151,7 @@ impl World {
                         Stored::newcomer()
                     },
                     participant: None,
+                    slow_disk: SlowDisk::default(),
                     boot: 0,
                     database: Database::new(),
                     deadline: 0,
@@ -160,6 +167,7 @@ impl World {
             })
             .collect();
         let view = View {
+            lease: None,
             generation: 1,
             voters: members.iter().map(|member| member.id).collect(),
             learners: BTreeSet::new(),
@@ -167,6 +175,10 @@ impl World {
         };
         let mut world = Self {
             now: 0,
+            cold_start: 0,
+            faults_until: FAULTS_UNTIL,
+            // A copy that nobody else can replace is rebuilt after 40 leases only.
+            time_to_heal: 60 * LEASE,
             chance,
             members,
             cut: BTreeSet::new(),
@@ -202,12 +214,10 @@ impl World {
 
     /// Runs until all faults are over and everything is well again.
     pub fn live(mut self) -> Life {
-        while let Some(Reverse((at, _, place))) = self.events.pop() {
-            self.now = at;
-            let event = self.pending.remove(place);
-            self.happen(event);
-            self.laws.check(self.now, &self.members);
-            if self.now > FAULTS_UNTIL && self.laws.all_is_well(self.now, &self.members, &self.view)
+        loop {
+            self.advance();
+            if self.now > self.faults_until
+                && self.laws.all_is_well(self.now, &self.members, &self.view)
             {
                 return Life {
                     elections: self.laws.elections(),
@@ -215,12 +225,20 @@ impl World {
                 };
             }
             assert!(
-                self.now < HEALED_UNTIL,
+                self.now < self.faults_until + self.time_to_heal,
                 "not well again: {}",
                 state(self.now, &self.members)
             );
         }
-        unreachable!("writes go on for ever")
+    }
+
+    /// Runs the next event.
+    pub fn advance(&mut self) {
+        let Reverse((at, _, place)) = self.events.pop().unwrap();
+        self.now = at;
+        let event = self.pending.remove(place);
+        self.happen(event);
+        self.laws.check(self.now, &self.members);
     }
 
     fn happen(&mut self, event: Event) {
@@ -257,13 +275,14 @@ impl World {
             Event::Start { member } => self.start(member),
             Event::Replicate { member } => self.replicate(member),
             Event::Write => self.write(),
+            Event::Stress(stress) => self.stress(stress),
             Event::Look { member, generation } => {
                 if self.view.generation == generation {
                     let view = self.view.clone();
                     self.step(member, Input::View(view));
                 }
             }
-            Event::Fault if self.now < FAULTS_UNTIL => self.fault(),
+            Event::Fault if self.now < self.faults_until => self.fault(),
             Event::Fault => self.heal(),
         }
     }
@@ -308,6 +327,9 @@ impl World {
                 }
             };
         }
+        if member.slow_disk.is_writing() {
+            return self.receive_while_storing(index, input);
+        }
         let time = member.time(self.now);
         let Some(participant) = &mut member.participant else {
             return;
@@ -317,11 +339,14 @@ impl World {
         let more = participant.step(input, time);
         effects.store |= more.store;
         effects.messages.extend(more.messages);
+        if effects.store && member.slow_disk.latency > 0 {
+            return self.begin_write(index, effects);
+        }
         self.carry_out(index, effects);
     }
 
-    fn carry_out(&mut self, index: usize, effects: Effects) {
-        let lawful = self.now < FAULTS_UNTIL;
+    pub fn carry_out(&mut self, index: usize, effects: Effects) {
+        let lawful = self.now < self.faults_until;
         if effects.store {
             if lawful && self.chance.percent(1) {
                 self.tell(|| format!("{index} crashes before it stores"));
@@ -406,35 +431,16 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: usize, to: MemberId, message: &Message, stores: Millis) {
-        let Some(to) = self.members.iter().position(|member| member.id == to) else {
-            return;
-        };
-        let faulty = self.now < FAULTS_UNTIL;
-        if self.cut.contains(&(from, to)) || faulty && self.chance.percent(2) {
-            return;
-        }
-        let from = self.members[from].id;
-        let copies = if faulty && self.chance.percent(2) {
-            2
-        } else {
-            1
-        };
-        for _ in 0..copies {
-            let late = faulty && self.chance.percent(2);
-            let pause = stores + self.chance.between(1, if late { 3_000 } else { 4 });
-            let message = message.clone();
-            self.after(pause, Event::Deliver { to, from, message });
-        }
-    }
-
     fn start(&mut self, index: usize) {
         let now = self.now;
         let member = &mut self.members[index];
         if member.participant.is_some() {
             return;
         }
-        let started = Participant::start(member.id, member.disk.clone(), member.time(now));
+        let mut started = Participant::start(member.id, member.disk.clone(), member.time(now));
+        if self.cold_start > 0 {
+            started.prefer_previous_leader(member.time(now) + self.cold_start);
+        }
         member.participant = Some(started);
         member.ordered = 0;
         let boot = member.boot;
@@ -459,6 +465,7 @@ impl World {
     pub fn crash(&mut self, index: usize) {
         let member = &mut self.members[index];
         member.participant = None;
+        member.slow_disk.write = None;
         member.boot += 1;
         member.deadline = 0;
         member.unguarded = false;

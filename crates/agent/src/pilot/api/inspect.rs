@@ -51,7 +51,10 @@ async fn serve(settings: &Settings) -> Result<(), PilotError> {
         error,
     };
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    let identity = RefCell::new(Identity::load(&settings.paths.at(layout::IDENTITY_DIR))?);
+    let identity = RefCell::new(Identity::load(
+        &settings.paths.at(layout::IDENTITY_DIR),
+        None,
+    )?);
     let listener = server::listen(settings.listen).map_err(failed)?;
     let cluster_uid = MemberName::from_env().cluster_uid;
     let door = Door::default();

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use backlot_member::operation;
-use backlot_member::view::Refusal;
+use backlot_member::view::{Refusal, check_namespace};
 use backlot_standard::operation::{OperationReport, OperationRequest, OperationState};
 use backlot_standard::view::SignedView;
 use bytes::Bytes;
@@ -21,13 +21,14 @@ use crate::pilot::api::request::body;
 use crate::pilot::api::respond::{Body, error, json, old_epoch, text};
 use crate::pilot::api::tls::{self, Peer};
 use crate::pilot::elections::peers::{self, Letter};
-use crate::pilot::tasks::operations;
+use crate::pilot::state::State;
+use crate::pilot::tasks::{hangs, operations};
 use crate::pilot::view::{self, Held};
 use crate::pilot::{Pilot, disk, image};
 
 /// How long the answer to an operation waits for its end.
 const QUICK: Duration = Duration::from_secs(2);
-/// Changes within this time are told together; sooner while clients wait for the switchover of a link.
+/// Changes within this time are told together; sooner while clients wait for an election or the switchover of a link.
 const COALESCE: Duration = Duration::from_millis(200);
 /// A watcher gets a line at least this often.
 const REPEAT: Duration = Duration::from_mins(1);
@@ -46,7 +47,7 @@ pub async fn answer(pilot: Rc<Pilot>, peer: Peer, request: Request<Incoming>) ->
     let may = match &peer {
         Peer::Operator => true,
         Peer::Mover => return mover::answer(pilot, request).await,
-        Peer::Member(_) => path == "/v1/view" || path == peers::PATH,
+        Peer::Member(_) => ["/v1/view", peers::PATH, hangs::PATH].contains(&path.as_str()),
         Peer::Nobody => false,
     };
     if !may {
@@ -63,6 +64,10 @@ pub async fn answer(pilot: Rc<Pilot>, peer: Peer, request: Request<Incoming>) ->
         (&Method::GET, "/v1/manifest") => manifest(&pilot.settings.paths),
         (&Method::POST, "/v1/operations") => post_operation(&pilot, request).await,
         (&Method::POST, peers::PATH) => post_letter(&pilot, &peer, request).await,
+        (&Method::GET, hangs::PATH) if pilot.state.borrow().can_take_over() => {
+            text(StatusCode::OK, "")
+        }
+        (&Method::GET, hangs::PATH) => text(StatusCode::SERVICE_UNAVAILABLE, ""),
         (&Method::GET, "/metrics") => text(StatusCode::OK, &pilot.metrics()),
         (&Method::GET, path) => match path.strip_prefix("/v1/operations/") {
             Some(id) => get_operation(&pilot, id),
@@ -83,6 +88,13 @@ fn readyz(pilot: &Pilot) -> Response<Body> {
     let (_, group) = state.own(&pilot.member.id);
     if state.history.restored && group.is_some_and(|group| !group.founded) {
         return text(StatusCode::SERVICE_UNAVAILABLE, "a backup is being loaded");
+    }
+    // The only member stays in its Services, because reads may still work.
+    if !state.stalled_volumes.is_empty() && !state.group_peers(&pilot.member.id).is_empty() {
+        return text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "a volume does not complete writes",
+        );
     }
     if ready {
         return text(StatusCode::OK, "the engine serves");
@@ -111,6 +123,7 @@ fn watch(pilot: &Rc<Pilot>, query: &str) -> Response<Body> {
         loop {
             changed.borrow_and_update();
             let status = pilot.publish();
+            let route = route_of(&pilot.state.borrow());
             if known != Some(status.revision) {
                 known = Some(status.revision);
                 if lines.send(Frame::data(line(&status))).await.is_err() {
@@ -123,7 +136,8 @@ fn watch(pilot: &Rc<Pilot>, query: &str) -> Response<Body> {
                 tokio::select! {
                     _ = changed.changed() => {
                         let is_awaited = pilot.state.borrow().link_view().is_some_and(|it| it.link.is_awaited());
-                        tokio::time::sleep(if is_awaited { COALESCE / 10 } else { COALESCE }).await;
+                        let delay = if is_awaited { COALESCE / 10 } else { COALESCE };
+                        let _ = tokio::time::timeout(delay, pilot.until(|state| route_of(state) != route)).await;
                         changed.borrow_and_update();
                         if known != Some(pilot.publish().revision) {
                             break false;
@@ -144,6 +158,12 @@ fn watch(pilot: &Rc<Pilot>, query: &str) -> Response<Body> {
         HeaderValue::from_static("application/x-ndjson"),
     );
     response
+}
+
+/// The facts that move the leader's Service: the term, and whether the engine is writable.
+fn route_of(state: &State) -> (Option<u64>, bool) {
+    let writable = state.role.as_ref().is_some_and(|it| it.value.writable);
+    (state.register.as_ref().map(|it| it.term), writable)
 }
 
 fn line(value: &impl Serialize) -> Bytes {
@@ -178,7 +198,8 @@ async fn put_view(pilot: &Rc<Pilot>, request: Request<Incoming>) -> Response<Bod
             state.seen_epoch,
         )
     };
-    match accepted {
+    let namespace = pilot.member.namespace.as_deref();
+    match accepted.and_then(|held| check_namespace(&held.view, namespace).map(|()| held)) {
         Ok(held) => {
             let generation = held.view.generation;
             hold_view(pilot, held).await;
@@ -189,7 +210,9 @@ async fn put_view(pilot: &Rc<Pilot>, request: Request<Incoming>) -> Response<Bod
         }
         Err(refusal) => {
             let status = match refusal {
-                Refusal::Signature | Refusal::Cluster { .. } => StatusCode::FORBIDDEN,
+                Refusal::Signature | Refusal::Cluster { .. } | Refusal::Namespace(_) => {
+                    StatusCode::FORBIDDEN
+                }
                 Refusal::Unreadable(_) => StatusCode::BAD_REQUEST,
                 Refusal::OldEpoch { seen, .. } => return old_epoch(&refusal.to_string(), seen),
                 Refusal::Older { .. } | Refusal::OldLink(_) | Refusal::Different(_) => {

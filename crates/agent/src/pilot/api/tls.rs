@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_standard::layout::names;
+use backlot_standard::layout::{agent_protocol, names};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -52,6 +52,7 @@ pub struct Identity {
     verifier: Arc<AnyDate>,
     files: Vec<FileState>,
     directory: PathBuf,
+    namespace: Option<String>,
 }
 
 type FileState = Option<(u64, std::time::SystemTime, u64)>;
@@ -65,8 +66,8 @@ pub struct IdentityError {
 }
 
 impl Identity {
-    /// Reads `ca.crt`, `tls.crt` and `tls.key` from `directory`.
-    pub fn load(directory: &Path) -> Result<Self, IdentityError> {
+    /// Reads `ca.crt`, `tls.crt` and `tls.key` from `directory`. Handshakes with peers of another namespace fail.
+    pub fn load(directory: &Path, namespace: Option<&str>) -> Result<Self, IdentityError> {
         let error = |file: &str, problem: String| IdentityError {
             file: directory.join(file).display().to_string(),
             problem,
@@ -88,7 +89,7 @@ impl Identity {
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let client = client_config(&roots, &provider, chain.clone(), key.clone_key())
+        let mut client = client_config(&roots, &provider, chain.clone(), key.clone_key())
             .map_err(|problem| error("tls.crt", problem.to_string()))?;
         let inner = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
@@ -104,6 +105,11 @@ impl Identity {
         // Few, long connections: tickets and caches would only cost memory.
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
+        if let Some(protocol) = namespace.map(agent_protocol) {
+            // The kubelet's probes offer plain HTTP.
+            config.alpn_protocols = vec![protocol.clone(), b"http/1.1".to_vec()];
+            client.alpn_protocols = vec![protocol];
+        }
         Ok(Self {
             config: Arc::new(config),
             client: Arc::new(client),
@@ -112,6 +118,7 @@ impl Identity {
             verifier,
             files,
             directory: directory.to_owned(),
+            namespace: namespace.map(str::to_owned),
         })
     }
 
@@ -125,7 +132,8 @@ impl Identity {
 
     /// The identity of the files as they are now: `None` when they are unchanged.
     pub fn reload(&self) -> Option<Result<Self, IdentityError>> {
-        (file_states(&self.directory) != self.files).then(|| Self::load(&self.directory))
+        (file_states(&self.directory) != self.files)
+            .then(|| Self::load(&self.directory, self.namespace.as_deref()))
     }
 }
 

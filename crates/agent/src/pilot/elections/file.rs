@@ -73,11 +73,17 @@ impl StateFile {
 
     /// Writes both slots, one after the other. After an error nothing is known of what the disk holds:
     /// the caller must not go on.
-    pub async fn write(&mut self, stored: &Stored) -> Result<(), StateError> {
+    pub fn write(
+        &mut self,
+        stored: &Stored,
+    ) -> impl Future<Output = Result<(), StateError>> + use<> {
         self.sequence += 1;
-        let slot = encode(stored, self.sequence)?;
+        let slot = encode(stored, self.sequence);
         let file = self.file.clone();
-        Ok(disk::apart(move || write(&file, &slot)).await?)
+        async move {
+            let slot = slot?;
+            Ok(disk::apart(move || write(&file, &slot)).await?)
+        }
     }
 }
 

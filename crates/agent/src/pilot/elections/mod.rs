@@ -8,12 +8,15 @@ pub mod file;
 pub mod orders;
 pub mod peers;
 
+use std::collections::VecDeque;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_election::storage::Lost;
 use backlot_election::{
-    Durability, Engine, Input, MemberId, Message, Millis, Order, Participant, Stored, View,
+    Durability, Engine, FIRST_KEEPALIVE, Input, KEEPALIVE_INTERVAL, MemberId, Message, Millis,
+    Order, Participant, Stored, View,
 };
 use backlot_member::election;
 use backlot_member::volume::Volume;
@@ -24,9 +27,9 @@ use tokio::sync::mpsc;
 
 use crate::clock::now_ms;
 use crate::log::{self, Level};
-use crate::pilot::Pilot;
 use crate::pilot::marks::STARTED;
 use crate::pilot::tasks::driver::start_anew;
+use crate::pilot::{Pilot, disk};
 use crate::protocol::ToKeeper;
 use file::{StateError, StateFile};
 use peers::{Letter, Peers};
@@ -35,14 +38,18 @@ use peers::{Letter, Peers};
 const AGAIN: Duration = Duration::from_secs(10);
 /// Pause before it is looked again whether an earlier container has ended.
 const IN_USE: Duration = Duration::from_millis(500);
-/// How long a leader may say that it cannot serve before another one leads: a full volume does not get empty by
-/// waiting, while a crowd of clients may go away. No answer says nothing.
-const UNFIT: Millis = 30_000;
+/// How long the previous leader has to start its engine before other members that have just started stand for election.
+const COLD_START: Millis = 15_000;
+/// A heartbeat that is this late shows that a CPU limit throttles an agent.
+const STARVED: Millis = 200;
+/// The minimum lease while that happens, and how long it is kept afterwards.
+const STARVED_LEASE: Millis = 10_000;
+const STARVED_HOLD: Millis = 120_000;
 /// Longest sleep: a clock that went on while the machine slept is looked at again.
 const LOOK: Duration = Duration::from_mins(1);
 
 /// Takes part in the elections of this member's group, if it has any.
-pub async fn run(pilot: Rc<Pilot>, mut letters: mpsc::Receiver<Letter>) {
+pub async fn run(pilot: Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     let is_agents =
         |image: &crate::pilot::image::Image| image.manifest.elections == Elections::Agent;
     if !pilot.image.as_ref().is_ok_and(is_agents) {
@@ -57,8 +64,10 @@ pub async fn run(pilot: Rc<Pilot>, mut letters: mpsc::Receiver<Letter>) {
         let _ = changed.changed().await;
     };
     let ended = loop {
-        match Elector::new(&pilot, own, lease) {
-            Ok(mut elector) => break elector.run(&mut letters).await,
+        let directory = pilot.state_directory.clone();
+        let opened = disk::apart(move || Ok(open_state(&directory))).await;
+        match opened.unwrap_or_else(|error| Err(error.into())) {
+            Ok(state) => break Elector::new(&pilot, own, lease, state, letters).run().await,
             Err(StateError::InUse) => tokio::time::sleep(IN_USE).await,
             Err(error) => break error,
         }
@@ -76,6 +85,26 @@ pub async fn run(pilot: Rc<Pilot>, mut letters: mpsc::Receiver<Letter>) {
     if matches!(ended, StateError::Io(_)) {
         tokio::time::sleep(AGAIN).await;
         start_anew("reading the election's state again");
+    }
+    // Only a forced recovery replaces a lost state.
+    pilot.until(|state| state.force_after_term.is_some()).await;
+    let term = pilot.state.borrow().force_after_term.unwrap_or_default();
+    let stored = Stored::newcomer().forced(own, term, lease);
+    let directory = pilot.state_directory.clone();
+    let _ = disk::apart(move || Ok(StateFile::create(&directory, &stored))).await;
+    start_anew("reading the election's state again");
+}
+
+/// Opens or creates the state file. Blocks on the disk.
+fn open_state(directory: &Path) -> Result<(StateFile, Stored), StateError> {
+    match StateFile::open(directory)? {
+        Some(found) => Ok(found),
+        // A member that has data but lost its votes must not vote again.
+        None if directory.join(STARTED).exists() => Err(Lost::BothSlots.into()),
+        None => {
+            let stored = Stored::newcomer();
+            Ok((StateFile::create(directory, &stored)?, stored))
+        }
     }
 }
 
@@ -100,6 +129,11 @@ struct Elector {
     lease: Millis,
     participant: Participant,
     file: StateFile,
+    /// What the file holds.
+    durable: Stored,
+    letters: mpsc::Receiver<Letter>,
+    /// Letters that arrived during a write.
+    deferred: VecDeque<Letter>,
     peers: Peers,
     view: View,
     engine: Engine,
@@ -108,23 +142,22 @@ struct Elector {
     deadline: Option<Millis>,
     /// Since when it leads and says that it cannot serve.
     unfit_since: Option<Millis>,
+    /// Until when it asks for [`STARVED_LEASE`].
+    starved_until: Millis,
 }
 
 impl Elector {
-    fn new(pilot: &Rc<Pilot>, own: MemberId, lease: Millis) -> Result<Self, StateError> {
-        let directory = &pilot.state_directory;
-        let (file, stored) = match StateFile::open(directory)? {
-            Some(found) => found,
-            // Never made anew beside data: who forgot its votes must not vote again.
-            None if directory.join(STARTED).exists() => {
-                return Err(Lost::BothSlots.into());
-            }
-            None => {
-                let stored = Stored::newcomer();
-                (StateFile::create(directory, &stored)?, stored)
-            }
-        };
-        Ok(Self {
+    fn new(
+        pilot: &Rc<Pilot>,
+        own: MemberId,
+        lease: Millis,
+        (file, stored): (StateFile, Stored),
+        letters: mpsc::Receiver<Letter>,
+    ) -> Self {
+        Self {
+            durable: stored.clone(),
+            letters,
+            deferred: VecDeque::new(),
             pilot: pilot.clone(),
             own,
             lease,
@@ -137,15 +170,20 @@ impl Elector {
             // That of an earlier pilot may still hold.
             deadline: Some(0),
             unfit_since: None,
-        })
+            starved_until: 0,
+        }
     }
 
     /// Takes part until its state cannot be stored.
-    async fn run(&mut self, letters: &mut mpsc::Receiver<Letter>) -> StateError {
+    async fn run(&mut self) -> StateError {
         let mut changed = self.pilot.changed.subscribe();
         // First of all whether the engine runs: then its only voter goes on leading.
         let (number, _) = self.participant.order();
         self.engine = orders::report(&self.pilot, number, &self.engine);
+        if self.pilot.hello.starts == 0 && self.durable.register.is_some() {
+            self.participant
+                .prefer_previous_leader(now_ms() + COLD_START);
+        }
         let mut first = Some(Input::Engine(self.engine));
         loop {
             if let Some(input) = first.take()
@@ -155,11 +193,18 @@ impl Elector {
             }
             let pause = self.participant.wake_at().saturating_sub(now_ms());
             let pause = Duration::from_millis(pause).min(LOOK);
+            let next_letter = async {
+                match self.deferred.pop_front() {
+                    None => self.letters.recv().await,
+                    deferred => deferred,
+                }
+            };
             let input = tokio::select! {
-                Some(letter) = letters.recv() => {
+                Some(letter) = next_letter => {
                     self.peers.note_address(letter.from, letter.address);
                     let Letter { from, message, .. } = letter;
                     if matches!(&message, Message::Heartbeat(heartbeat) if heartbeat.hands_over) {
+                        self.pilot.state.borrow_mut().engine.position_wanted = true;
                         self.pilot.poll_now.notify_one();
                     }
                     Input::Message { from, message }
@@ -167,9 +212,33 @@ impl Elector {
                 _ = changed.changed() => Input::Tick,
                 () = tokio::time::sleep(pause) => Input::Tick,
             };
+            self.note_starvation(&input);
             if let Err(error) = self.take(input).await {
                 return error;
             }
+        }
+    }
+
+    /// Notices when this leader sends a heartbeat late, or receives the answer late.
+    fn note_starvation(&mut self, input: &Input) {
+        let state = self.pilot.state.borrow();
+        let Some(register) = state
+            .register
+            .as_ref()
+            .filter(|_| state.leads && state.has_cpu_limit())
+        else {
+            return;
+        };
+        let mut due = self.participant.wake_at();
+        if let Input::Message {
+            message: Message::HeartbeatAck(ack),
+            ..
+        } = input
+        {
+            due = due.min(ack.sent.saturating_add(register.heartbeat()));
+        }
+        if register.voters.len() > 1 && now_ms().saturating_sub(due) > STARVED {
+            self.starved_until = now_ms() + STARVED_HOLD;
         }
     }
 
@@ -186,14 +255,22 @@ impl Elector {
             } else {
                 Stored::founder(self.own, durability, self.lease)
             };
-            self.file.write(&stored).await?;
-            self.participant = Participant::start(self.own, stored, now_ms());
-            self.engine = Engine::default();
+            self.restart_with(stored).await?;
             if refounds {
                 self.view = View::default();
                 self.publish();
                 self.pilot.update(|state| state.link.refounds = false);
             }
+        }
+        let forced = self.pilot.state.borrow_mut().force_after_term.take();
+        if let Some(term) = forced {
+            self.restart_with(self.durable.forced(self.own, term, self.lease))
+                .await?;
+            self.view = View::default();
+            self.publish();
+            // The only voter keeps leading only if its first input reports a running engine.
+            self.engine = orders::report(&self.pilot, self.participant.order().0, &self.engine);
+            self.step(Input::Engine(self.engine)).await?;
         }
         while let Some(news) = self.news() {
             self.step(news).await?;
@@ -204,13 +281,60 @@ impl Elector {
     async fn step(&mut self, input: Input) -> Result<(), StateError> {
         let effects = self.participant.step(input, now_ms());
         if effects.store {
-            self.file.write(self.participant.stored()).await?;
+            self.store().await?;
         }
         self.guard();
         for (to, message) in effects.messages {
             self.peers.send(to, message);
         }
         self.publish();
+        Ok(())
+    }
+
+    /// Replaces the participant by one that starts from `stored`.
+    async fn restart_with(&mut self, stored: Stored) -> Result<(), StateError> {
+        self.file.write(&stored).await?;
+        self.durable = stored.clone();
+        self.participant = Participant::start(self.own, stored, now_ms());
+        self.engine = Engine::default();
+        Ok(())
+    }
+
+    /// Writes the participant's state. Leases are kept alive meanwhile, until the volume is found to be stalled.
+    async fn store(&mut self) -> Result<(), StateError> {
+        let mut write = std::pin::pin!(self.file.write(self.participant.stored()));
+        let period = Duration::from_millis(KEEPALIVE_INTERVAL);
+        let first = tokio::time::Instant::now() + Duration::from_millis(FIRST_KEEPALIVE);
+        let mut ticks = tokio::time::interval_at(first, period);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let give_up = Instant::now() + self.pilot.state.borrow().hang_timeout();
+        loop {
+            let letter = tokio::select! {
+                biased;
+                written = &mut write => break written?,
+                Some(letter) = self.letters.recv() => Some(letter),
+                _ = ticks.tick() => None,
+            };
+            if Instant::now() >= give_up || !self.pilot.state.borrow().stalled_volumes.is_empty() {
+                continue;
+            }
+            let received = letter.as_ref().map(|it| (it.from, &it.message));
+            let messages = self
+                .participant
+                .while_storing(&self.durable, received, now_ms());
+            self.guard();
+            for (to, message) in messages {
+                self.peers.send(to, message);
+            }
+            if let Some(letter) = letter {
+                // Answers to a backlog would overflow the connection, so only the newest message of a kind is kept.
+                let kind = |it: &Letter| (it.from, std::mem::discriminant(&it.message));
+                self.deferred
+                    .retain(|earlier| kind(earlier) != kind(&letter));
+                self.deferred.push_back(letter);
+            }
+        }
+        self.durable = self.participant.stored().clone();
         Ok(())
     }
 
@@ -253,8 +377,9 @@ impl Elector {
         let (number, order) = self.participant.order();
         let is_fenced = *order == Order::Fence && self.engine.order == number;
         let deadline = match self.participant.writable_until() {
-            0 if !is_fenced => self.deadline,
-            0 | Millis::MAX => None,
+            _ if is_fenced => None,
+            0 => self.deadline,
+            Millis::MAX => None,
             until => Some(until),
         };
         if deadline != self.deadline {
@@ -279,16 +404,22 @@ impl Elector {
     fn wanted(&self) -> Option<View> {
         let state = self.pilot.state.borrow();
         let (_, group) = state.own(&self.pilot.member.id);
-        Some(election::wanted(&state.view.as_ref()?.view, group?))
+        let mut view = election::wanted(&state.view.as_ref()?.view, group?);
+        if now_ms() < self.starved_until {
+            view.lease = view.lease.max(Some(STARVED_LEASE));
+        }
+        Some(view)
     }
 
     /// Whether this leader has said for long that it cannot serve; true once in that time.
     fn is_unfit(&mut self) -> bool {
-        let is_unfit =
-            self.engine.unfit && self.engine.running && self.participant.writable_until() > 0;
+        let state = self.pilot.state.borrow();
+        // A hanging engine cannot hand over in order; it is killed instead.
+        let hangs = !state.stalled_volumes.is_empty() || state.engine.symptom.is_some();
+        let is_unfit = self.engine.unfit && self.engine.running && state.leads && !hangs;
         let now = now_ms();
         let since = *self.unfit_since.get_or_insert(now);
-        let is_due = is_unfit && now >= since + UNFIT;
+        let is_due = is_unfit && Duration::from_millis(now - since) >= state.hang_timeout();
         if is_due || !is_unfit {
             self.unfit_since = None;
         }

@@ -112,7 +112,9 @@ pub fn report(pilot: &Pilot, number: u64, before: &Engine) -> Engine {
                 .map(|it| it.term)
         }),
         copied_in: state.copied_in,
-        unfit: fresh(state.health.as_ref(), &image.manifest).is_some_and(|health| !health.ready),
+        unfit: state
+            .reported_health(&image.manifest)
+            .is_some_and(|health| !health.ready),
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use backlot_election::{MemberId, Message};
 use backlot_standard::layout::names;
+use backlot_standard::request::Member;
 use bytes::Bytes;
 use futures::future::select_ok;
 use http_body_util::Full;
@@ -28,7 +29,7 @@ use crate::pilot::Pilot;
 
 /// Where members take messages.
 pub const PATH: &str = "/v1/election";
-/// Time for a message, with its connection if there is none.
+/// Minimum time for a message, with its connection if there is none.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// After what time a member's name is looked up, if no known address leads to it.
 const LOOK_UP: Duration = Duration::from_millis(300);
@@ -116,7 +117,15 @@ impl Link {
         let mut connection = None;
         while let Some((message, _unsent)) = messages.recv().await {
             let post = self.post(&mut connection, message);
-            if !matches!(tokio::time::timeout(PATIENCE, post).await, Ok(Ok(()))) {
+            let lease = self
+                .pilot
+                .state
+                .borrow()
+                .register
+                .as_ref()
+                .map_or(0, |it| it.lease);
+            let limit = PATIENCE.max(Duration::from_millis(lease / 4));
+            if !matches!(tokio::time::timeout(limit, post).await, Ok(Ok(()))) {
                 connection = None;
                 // What waited meanwhile is old.
                 while messages.try_recv().is_ok() {}
@@ -138,52 +147,69 @@ impl Link {
         post_over(connection.insert(self.connect().await?), message).await
     }
 
-    /// Connects to whichever address answers first as the member: its own word, the view's, or what its name leads
-    /// to, which somebody must be there to resolve.
     async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
-        let (id, name, address) = {
+        let member = {
             let state = self.pilot.state.borrow();
-            let known = state.electorate(&self.pilot.member.id);
-            let (_, member) = known
-                .into_iter()
+            let mut known = state.electorate(&self.pilot.member.id).into_iter();
+            known
                 .find(|(id, _)| *id == self.to)
-                .ok_or_else(|| io::Error::other("the view does not know the member"))?;
-            (
-                member.id.clone(),
-                member.name.clone(),
-                member.address.parse(),
-            )
+                .map(|(_, member)| member.clone())
         };
-        let told = self.addresses.borrow().get(&self.to).copied();
-        let addresses: BTreeSet<IpAddr> = told.into_iter().chain(address).collect();
-        let hosts = addresses
-            .into_iter()
-            .map(|it| (it.to_string(), Duration::ZERO));
-        let ways = hosts
-            .chain([(name, LOOK_UP)])
-            .map(|(host, after)| Box::pin(self.connect_to(&id, host, after)));
-        Ok(select_ok(ways).await?.0)
+        let member = member.ok_or_else(|| io::Error::other("the view does not know the member"))?;
+        let reported = self.addresses.borrow().get(&self.to).copied();
+        connect(&self.pilot, &member, reported).await
     }
+}
 
-    async fn connect_to(
-        &self,
-        id: &str,
-        host: String,
-        after: Duration,
-    ) -> io::Result<SendRequest<Full<Bytes>>> {
-        tokio::time::sleep(after).await;
-        let stream = TcpStream::connect((host, self.pilot.settings.listen.port())).await?;
-        stream.set_nodelay(true)?;
-        let config = self.pilot.identity.borrow().client.clone();
-        let name = names::member(id, &self.pilot.member.cluster_uid);
-        let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(config).connect(name, stream).await?;
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(io::Error::other)?;
-        tokio::task::spawn_local(connection);
-        Ok(sender)
-    }
+/// Whether the member's agent answers a GET request for `path` with success.
+pub async fn confirms(pilot: &Pilot, member: &Member, path: &str) -> bool {
+    let ask = async {
+        let request = Request::get(path)
+            .header(hyper::header::HOST, "member")
+            .body(Full::default())
+            .ok()?;
+        let mut connection = connect(pilot, member, None).await.ok()?;
+        connection.send_request(request).await.ok()
+    };
+    let answer = tokio::time::timeout(3 * PATIENCE, ask).await;
+    matches!(answer, Ok(Some(answer)) if answer.status().is_success())
+}
+
+/// Connects to the first address that authenticates as the member: the one that it reported, the one in the view, or
+/// its DNS name.
+async fn connect(
+    pilot: &Pilot,
+    member: &Member,
+    reported: Option<IpAddr>,
+) -> io::Result<SendRequest<Full<Bytes>>> {
+    let addresses: BTreeSet<IpAddr> = reported.into_iter().chain(member.address.parse()).collect();
+    let hosts = addresses
+        .into_iter()
+        .map(|it| (it.to_string(), Duration::ZERO));
+    let attempts = hosts
+        .chain([(member.name.clone(), LOOK_UP)])
+        .map(|(host, after)| Box::pin(connect_to(pilot, &member.id, host, after)));
+    Ok(select_ok(attempts).await?.0)
+}
+
+async fn connect_to(
+    pilot: &Pilot,
+    id: &str,
+    host: String,
+    after: Duration,
+) -> io::Result<SendRequest<Full<Bytes>>> {
+    tokio::time::sleep(after).await;
+    let stream = TcpStream::connect((host, pilot.settings.listen.port())).await?;
+    stream.set_nodelay(true)?;
+    let config = pilot.identity.borrow().client.clone();
+    let name = names::member(id, &pilot.member.cluster_uid);
+    let name = ServerName::try_from(name).map_err(io::Error::other)?;
+    let stream = TlsConnector::from(config).connect(name, stream).await?;
+    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
+    tokio::task::spawn_local(connection);
+    Ok(sender)
 }
 
 async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) -> io::Result<()> {

@@ -137,7 +137,7 @@ pub fn spawn(pilot: &Rc<Pilot>, mut incoming: Incoming) -> JoinHandle<()> {
                     let paused = last.elapsed() > period * 2;
                     last = Instant::now();
                     silent = if paused { 0 } else { silent + 1 };
-                    if silent > SILENT_TICKS {
+                    if process::is_unresponsive(pilot.keeper_pid, silent, SILENT_TICKS) {
                         guard_alone(&pilot);
                     }
                     number += 1;
@@ -251,6 +251,7 @@ fn note_end(pilot: &Rc<Pilot>, ended: Ended) {
         engine.running = None;
         engine.since = None;
         (engine.hung_polls, engine.hung_since, engine.silent_polls) = (0, None, 0);
+        engine.symptom = None;
         engine.last_exit = Some(exit.clone());
         // A stop because it was unwell was planned by us, but is a failure all the same.
         let unwell = engine.unwell.take().filter(|why| *why != DEPOSED);

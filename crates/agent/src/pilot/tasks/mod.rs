@@ -3,6 +3,7 @@
 
 pub mod accounts;
 pub mod driver;
+pub mod hangs;
 pub mod journal;
 pub mod operations;
 pub mod polls;
@@ -10,3 +11,4 @@ pub mod reactions;
 pub mod requests;
 pub mod rotation;
 pub mod usage;
+pub mod volume_probe;

@@ -1,6 +1,5 @@
-//! Polls of `health` and `role`. Invariant: an answer that did not come is unknown; it is never
-//! taken for a bad one, and only the engine's own word *hung*, three times, or a start that takes
-//! too long, leads to a restart.
+//! Polls of `health` and `role`. An idle engine that is reported as hung three times, or that does not start in time,
+//! is restarted. [`hangs`] decides about engines that are busy or stuck.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,7 +14,8 @@ use crate::log::{self, Level};
 use crate::pilot::Pilot;
 use crate::pilot::engine::start::HUNG;
 use crate::pilot::image::Image;
-use crate::pilot::state::{Answer, State};
+use crate::pilot::state::{Answer, State, Symptom};
+use crate::pilot::tasks::hangs;
 use crate::pilot::verb::directory::shorten;
 use crate::pilot::verb::request::Call;
 
@@ -106,6 +106,8 @@ fn pause(pilot: &Pilot, image: &Image, starting: &mut u64) -> Duration {
     } else if busy || !state.is_running() || (1..SILENT_POLLS).contains(&state.engine.silent_polls)
     {
         CHANGING.min(settled)
+    } else if matches!(state.engine.symptom, Some((Symptom::Stuck, _))) {
+        CHANGING
     } else if state.is_degraded() {
         // People wait for the end of it.
         (settled / 3).min(troubled(image))
@@ -127,6 +129,9 @@ fn troubled(image: &Image) -> Duration {
 }
 
 async fn poll(pilot: &Pilot, image: &Image, starts: u32) -> Result<(), String> {
+    if std::mem::take(&mut pilot.state.borrow_mut().engine.position_wanted) {
+        return ask_role(pilot, starts).await;
+    }
     let mut asked = health(pilot, image).await;
     if let Ok(health) = &mut asked {
         // Part of every line of the watch, so it must stay small whatever the image says.
@@ -138,6 +143,7 @@ async fn poll(pilot: &Pilot, image: &Image, starts: u32) -> Result<(), String> {
             .for_each(|reason| *reason = shorten(std::mem::take(reason)));
     }
     let health = asked.as_ref().ok().cloned();
+    hangs::assess(pilot, starts, health.as_ref()).await;
     let up = health
         .as_ref()
         .is_some_and(|health| health.process == ProcessHealth::Up);
@@ -183,7 +189,18 @@ pub async fn ask_role(pilot: &Pilot, starts: u32) -> Result<(), String> {
         let running = state.engine.running;
         // What was asked before the engine got another role says nothing about the present one.
         if told(state) == before && running.is_some_and(|running| running.starts == starts) {
+            let last = state.role.clone();
             take(&mut state.role, role.ok(), state.engine.silent_polls);
+            // Where agents elect, only the agent changes the role, so it stays valid under overload.
+            let serves = state.health.as_ref().is_some_and(|it| it.value.ready);
+            if state.role.is_none() && state.election.is_some() && serves {
+                state.role = last.and_then(|it| {
+                    Answer::now(RoleOutput {
+                        position: None,
+                        ..it.value
+                    })
+                });
+            }
         }
     });
     answered
@@ -212,6 +229,19 @@ fn take_health(
         {
             return false;
         }
+        if state.is_busy() && state.session.up {
+            // Removing an overloaded leader from its Service would turn slow answers into none.
+            let keeps_serving =
+                state.election.is_some() || state.group_peers(&pilot.member.id).is_empty();
+            let last = state.health.clone().filter(|_| keeps_serving);
+            take(
+                &mut state.health,
+                last.map(|it| it.value).or(health),
+                state.engine.silent_polls,
+            );
+            return true;
+        }
+        let hung = hung && !state.is_busy();
         let is_unready = health.as_ref().is_some_and(|health| !health.ready);
         take(&mut state.health, health, state.engine.silent_polls);
         let follows = state.session.is_done && matches!(state.session.under, Order::Follow { .. });

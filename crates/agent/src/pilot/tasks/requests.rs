@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use backlot_election::{Input, MemberId, Voters};
+use backlot_election::{Input, MemberId, Order, Voters};
 use backlot_standard::operation::{Act, OperationRequest};
 use backlot_standard::request::Reason;
 use backlot_standard::result::{Exit, VerbResult};
@@ -22,6 +22,7 @@ type Refusal = (Exit, &'static str, String);
 
 /// How long members have to do it: some leases.
 const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(250);
 
 /// Carries the request out; `None`: it is none, or these members do not elect.
 pub async fn answer(pilot: &Rc<Pilot>, request: &OperationRequest) -> Option<Outcome> {
@@ -78,6 +79,13 @@ async fn switch_over(pilot: &Rc<Pilot>, subject: Option<&str>) -> Result<(), Ref
 
 /// Has this member count only on those that `params.voters` names.
 async fn recover(pilot: &Rc<Pilot>, request: &OperationRequest) -> Result<(), Refusal> {
+    if let Some(term) = request
+        .params
+        .get("forceAfterTerm")
+        .and_then(serde_json::Value::as_u64)
+    {
+        return force_leadership(pilot, term).await;
+    }
     let names = request
         .params
         .get("voters")
@@ -92,6 +100,31 @@ async fn recover(pilot: &Rc<Pilot>, request: &OperationRequest) -> Result<(), Re
     };
     let why = "somebody leads, or stands for election";
     ask(pilot, Input::Recover { voters }, is_done, why).await
+}
+
+/// Makes this member the only voter, unless a term after `term` has begun already.
+async fn force_leadership(pilot: &Pilot, term: u64) -> Result<(), Refusal> {
+    let has_newer_term = |state: &State| state.register.as_ref().is_some_and(|it| it.term > term);
+    let member = &pilot.member.id;
+    if !has_newer_term(&pilot.state.borrow()) {
+        if !pilot.state.borrow().is_running() {
+            return Err((
+                Exit::Failed,
+                "NotRunning",
+                format!("the engine of {member} is not running"),
+            ));
+        }
+        pilot.update(|state| state.force_after_term = Some(term));
+        let _ = tokio::time::timeout(PATIENCE, pilot.until(has_newer_term)).await;
+        pilot.update(|state| state.force_after_term = None);
+    }
+    if pilot.state.borrow().leads {
+        return Ok(());
+    }
+    let message = format!(
+        "{member} has not become the leader. If the Database still has none, create a new Operation"
+    );
+    Err((Exit::Failed, "NotTheLeader", message))
 }
 
 fn voter(pilot: &Pilot, name: &str) -> Result<MemberId, Refusal> {
@@ -110,12 +143,15 @@ async fn ask(
     is_done: impl Fn(&State) -> bool,
     why_not: &str,
 ) -> Result<(), Refusal> {
-    let mut changed = pilot.changed.subscribe();
-    pilot.update(|state| state.request = Some(request));
+    pilot.update(|state| state.request = Some(request.clone()));
     let done = async {
-        while !is_done(&pilot.state.borrow()) {
-            if changed.changed().await.is_err() {
-                break;
+        while tokio::time::timeout(RETRY, pilot.until(&is_done))
+            .await
+            .is_err()
+        {
+            // A leader ignores a switchover while a position is unknown, as it is right after any verb.
+            if matches!(pilot.state.borrow().election, Some(Order::Lead { .. })) {
+                pilot.update(|state| state.request = Some(request.clone()));
             }
         }
     };

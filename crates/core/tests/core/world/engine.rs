@@ -195,6 +195,7 @@ impl World {
     pub(super) fn election(&self) -> Option<ElectionStatus> {
         self.members_elect().then_some(())?;
         Some(ElectionStatus {
+            lease_milliseconds: None,
             term: self.engine.term,
             leader: self.engine.leader.clone()?,
             voters: self.engine.voters.iter().cloned().collect(),

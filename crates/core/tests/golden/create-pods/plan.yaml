@@ -66,6 +66,10 @@ objects:
           value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
+        - name: BACKLOT_NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
         - name: BACKLOT_POD_IP
           valueFrom:
             fieldRef:
@@ -272,6 +276,10 @@ objects:
           value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
+        - name: BACKLOT_NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
         - name: BACKLOT_POD_IP
           valueFrom:
             fieldRef:
@@ -478,6 +486,10 @@ objects:
           value: orders
         - name: BACKLOT_CLUSTER_UID
           value: uid-database
+        - name: BACKLOT_NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
         - name: BACKLOT_POD_IP
           valueFrom:
             fieldRef:

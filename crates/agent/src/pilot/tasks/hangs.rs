@@ -1,0 +1,102 @@
+//! Distinguishes a busy engine from a hanging one, and kills a hanging one so that other members take over.
+//!
+//! Invariant: nothing here kills the engine of a group's only member.
+
+use std::time::{Duration, Instant};
+
+use backlot_standard::result::{HealthOutput, ProcessHealth};
+use futures::future::join_all;
+use nix::unistd::Pid;
+use tokio::task::spawn_blocking;
+
+use crate::log::{self, Level};
+use crate::pilot::Pilot;
+use crate::pilot::elections::peers;
+use crate::pilot::state::Symptom;
+use crate::process;
+use crate::protocol::ToKeeper;
+
+/// Where an agent answers whether its member could replace another one.
+pub const PATH: &str = "/v1/can-take-over";
+/// After this many hang timeouts without one answer, a busy engine is assumed to be in an endless loop.
+const BUSY_TIMEOUTS: u32 = 30;
+/// How often the engine's threads are sampled. It is busy if at most one sample finds all of them idle.
+const SAMPLES: u32 = 6;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(40);
+
+/// Records the symptom that a poll shows, and kills the engine if that symptom has lasted too long.
+pub async fn assess(pilot: &Pilot, starts: u32, health: Option<&HealthOutput>) {
+    let symptom = match health.map(|it| it.process) {
+        Some(ProcessHealth::Hung) | None if is_working(pilot).await => Some(Symptom::Busy),
+        Some(ProcessHealth::Stuck) => Some(Symptom::Stuck),
+        Some(ProcessHealth::Up | ProcessHealth::Starting | ProcessHealth::Hung) => None,
+        None => Some(Symptom::Silent),
+    };
+    let (lasted, timeout, leads) = {
+        let mut state = pilot.state.borrow_mut();
+        if state.engine.running.is_none_or(|it| it.starts != starts) {
+            return;
+        }
+        let unchanged = state
+            .engine
+            .symptom
+            .filter(|(earlier, _)| Some(*earlier) == symptom);
+        let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
+        state.engine.symptom = symptom.map(|symptom| (symptom, since));
+        // The startup timeout and the volume probe cover the first two cases.
+        if !state.is_running()
+            || !state.stalled_volumes.is_empty()
+            || state.group_peers(&pilot.member.id).is_empty()
+        {
+            return;
+        }
+        (since.elapsed(), state.hang_timeout(), state.leads)
+    };
+    let why = match symptom {
+        Some(Symptom::Stuck) if lasted >= timeout => "it cannot serve any client",
+        Some(Symptom::Busy) if lasted >= timeout * BUSY_TIMEOUTS => {
+            "it is busy and has stopped answering"
+        }
+        Some(Symptom::Silent) if leads && lasted >= timeout && peers_can_take_over(pilot).await => {
+            "its health checks fail"
+        }
+        Some(Symptom::Stuck | Symptom::Busy | Symptom::Silent) | None => return,
+    };
+    kill_engine(pilot, why);
+}
+
+async fn is_working(pilot: &Pilot) -> bool {
+    let Some(engine) = pilot.state.borrow().engine.running else {
+        return false;
+    };
+    let mut idle_samples = 0;
+    for _ in 0..SAMPLES {
+        let sample = spawn_blocking(move || process::has_active_thread(Pid::from_raw(engine.pid)));
+        idle_samples += u32::from(!sample.await.unwrap_or(true));
+        if idle_samples > 1 {
+            return false;
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+    true
+}
+
+/// Whether a majority of the group confirms that it can continue without this member.
+pub async fn peers_can_take_over(pilot: &Pilot) -> bool {
+    let members = pilot.state.borrow().group_peers(&pilot.member.id);
+    let answers = join_all(
+        members
+            .iter()
+            .map(|member| peers::confirms(pilot, member, PATH)),
+    )
+    .await;
+    answers.into_iter().filter(|confirmed| *confirmed).count() * 2 > members.len() + 1
+}
+
+/// Sends SIGKILL to all processes of the engine. One that is blocked in the kernel does not exit yet, but it never
+/// runs its own code again, so it cannot acknowledge a write.
+pub fn kill_engine(pilot: &Pilot, why: &'static str) {
+    log::event(Level::Error, "killing the engine", &[("why", &why)]);
+    pilot.update(|state| state.engine.unwell = state.engine.running.map(|_| why));
+    pilot.keeper.send(ToKeeper::KillEngine);
+}

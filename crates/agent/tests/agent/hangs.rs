@@ -1,0 +1,128 @@
+//! Busy engines, stuck engines, stalled volumes and forced recovery.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use backlot_standard::operation::Act;
+use backlot_standard::request::MemberState;
+use backlot_standard::verb::Verb;
+use nix::sys::stat::Mode;
+
+use crate::elections::{Group, takes_writes};
+use crate::support::{TestMember, operation};
+
+const TIMEOUT: u32 = 4;
+
+fn group(members: u32) -> Group {
+    let mut group = Group::start_with(members);
+    group.hang_timeout_seconds = Some(TIMEOUT);
+    group.show(MemberState::Joined);
+    group
+}
+
+fn outlast_timeout() {
+    sleep(Duration::from_secs(u64::from(TIMEOUT) + 2));
+}
+
+fn report(member: &TestMember, process: &str) {
+    let output = format!(r#"{{"output":{{"process":"{process}","ready":false}}}}"#);
+    member.behave("health", &format!("result '{output}'; exit 0"));
+}
+
+/// Opening a FIFO without a reader blocks, like a write to a frozen volume.
+fn stall_volume(member: &TestMember) {
+    nix::unistd::mkfifo(&member.path("fifo"), Mode::S_IRWXU).unwrap();
+    std::fs::rename(member.path("fifo"), member.path("data/.backlot/probe")).unwrap();
+}
+
+#[test]
+fn a_busy_engine_that_does_not_answer_stays_ready() {
+    let mut member = TestMember::usual();
+    member.behave("engine", "(until [ -e $root/spin ]; do sleep 0.1; done; exec timeout 60 nice -n 19 sh -c 'while :; do :; done') &");
+    member.start_founded();
+    std::fs::write(member.path("spin"), "").unwrap();
+    sleep(Duration::from_secs(1));
+    report(&member, "hung");
+    outlast_timeout();
+    let status = member.status();
+    assert_eq!(status.engine.starts, 1);
+    let health = status.health.unwrap();
+    assert!(health.ready);
+    assert_eq!(health.reasons, ["Overloaded"]);
+}
+
+#[test]
+fn a_stuck_leader_is_replaced() {
+    let group = group(3);
+    let first = group.wait_for_leader(None);
+    report(&group.members[first], "stuck");
+    group.wait_for_leader(Some(first));
+    assert!(
+        group.members[first]
+            .log()
+            .contains("it cannot serve any client")
+    );
+}
+
+#[test]
+fn a_leader_with_a_stalled_volume_is_replaced() {
+    let group = group(3);
+    let first = group.wait_for_leader(None);
+    stall_volume(&group.members[first]);
+    group.members[first].wait_blocked("VolumeStalled");
+    group.wait_for_leader(Some(first));
+    assert_eq!(group.members[first].engine(), None);
+}
+
+#[test]
+fn no_engine_is_killed_when_all_volumes_stall() {
+    let group = group(3);
+    let leader = &group.members[group.wait_for_leader(None)];
+    group.members.iter().for_each(stall_volume);
+    leader.wait_blocked("VolumeStalled");
+    outlast_timeout();
+    assert!(takes_writes(leader));
+    assert!(!leader.status().health.unwrap().ready);
+}
+
+#[test]
+fn the_only_member_is_not_killed() {
+    let group = group(1);
+    let member = &group.members[0];
+    let engine = member.engine();
+    report(member, "stuck");
+    outlast_timeout();
+    stall_volume(member);
+    outlast_timeout();
+    assert_eq!(member.engine(), engine);
+}
+
+#[test]
+fn a_forced_member_leads_without_a_majority_a_position_or_its_votes() {
+    for has_lost_votes in [false, true] {
+        let mut group = Group::start();
+        let mut force = operation("force", Act::Verb(Verb::Recover));
+        force
+            .params
+            .insert("forceAfterTerm".to_owned(), group.term().into());
+        group.members.iter_mut().for_each(TestMember::kill);
+        let chosen = &mut group.members[2];
+        if has_lost_votes {
+            std::fs::remove_file(chosen.path("data/.backlot/election")).unwrap();
+        }
+        chosen.behave("role", "exit 30");
+        chosen.start();
+        let body = serde_json::to_vec(&force).unwrap();
+        chosen.wait("it accepts writes", || {
+            // The pilot restarts after it has replaced a lost state.
+            let _ = chosen.operator.request("POST", "/v1/operations", "", &body);
+            takes_writes(chosen)
+        });
+        let former = &mut group.members[0];
+        former.start();
+        former.wait("the former leader copies its data", || {
+            !former.calls("clone").is_empty()
+        });
+        assert!(takes_writes(&group.members[2]));
+    }
+}

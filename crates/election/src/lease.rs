@@ -1,0 +1,137 @@
+//! Changing the lease, and keeping it while a disk is slow.
+//!
+//! A member takes no step while it writes its state, and a write can take longer than a lease. Keepalive messages
+//! bridge that time. They rely only on state that is already on disk, and change nothing but timers.
+
+use crate::participant::{Effects, Participant, Role};
+use crate::{Epoch, MemberId, Message, Millis, Register, Stored};
+
+/// How often [`Participant::while_storing`] is called without a message.
+pub const KEEPALIVE_INTERVAL: Millis = 150;
+/// When it is called first: before the next voter's turn to stand for election.
+pub const FIRST_KEEPALIVE: Millis = 25;
+
+impl Participant {
+    /// Returns the messages to send while a write is in progress. `durable` is the state before that write.
+    ///
+    /// Call it every [`KEEPALIVE_INTERVAL`] and for each received message. The message must still be passed to
+    /// [`Participant::step`] after the write. [`Participant::writable_until`] may advance.
+    pub fn while_storing(
+        &mut self,
+        durable: &Stored,
+        received: Option<(MemberId, &Message)>,
+        now: Millis,
+    ) -> Vec<(MemberId, Message)> {
+        let (id, mut out) = (self.id, Effects::default());
+        if self.leadership().is_some() && now >= self.writable_until() {
+            return vec![];
+        }
+        if let Some((from, message)) = received {
+            self.on_keepalive(durable, from, message, now, &mut out);
+        } else if let Some((leadership, register)) = self.leadership_mut() {
+            leadership.stored_at = now;
+            let term = register.term;
+            for voter in register.voters.iter().filter(|voter| *voter != id) {
+                out.send(voter, Message::ExtendLease { term, sent: now });
+            }
+        } else {
+            self.postpone_election(Register::patience, now);
+            let vote = self.stored.promised;
+            if let Some(register) = self.register().filter(|_| vote != durable.promised) {
+                for voter in register.voters.iter().filter(|voter| *voter != id) {
+                    out.send(voter, Message::VotePending { epoch: vote.epoch });
+                }
+            }
+        }
+        out.messages
+    }
+
+    pub(crate) fn on_keepalive(
+        &mut self,
+        durable: &Stored,
+        from: MemberId,
+        message: &Message,
+        now: Millis,
+        out: &mut Effects,
+    ) {
+        let (term, sent) = match *message {
+            Message::ExtendLease { term, sent } => (term, sent),
+            Message::Heartbeat(ref heartbeat) => (heartbeat.register.term, heartbeat.sent),
+            Message::LeaseExtended { term, sent, lease } => {
+                if let Some((leadership, register)) = self.leadership_mut()
+                    && register.term == term
+                {
+                    let newest = leadership.extensions.entry(from).or_default();
+                    *newest = (sent, lease).max(*newest);
+                }
+                return;
+            }
+            Message::VotePending { epoch } => return self.on_vote_pending(epoch, now),
+            _ => return,
+        };
+        if let Some(lease) = self.grantable_lease(durable, from, term) {
+            self.role = Role::Follower;
+            self.postpone_election(Register::lease_of_voter, now);
+            out.send(from, Message::LeaseExtended { term, sent, lease });
+        }
+    }
+
+    /// An election is waiting for a disk. Its candidate keeps waiting, and no other member starts a competing one.
+    fn on_vote_pending(&mut self, epoch: Epoch, now: Millis) {
+        let promised = self.stored.promised.epoch;
+        match self.role {
+            Role::Candidate(_) if epoch == promised => {
+                self.postpone_election(Register::patience, now)
+            }
+            Role::Follower | Role::Asking(_) if epoch >= promised => {
+                self.role = Role::Follower;
+                let planned = self.stand_at;
+                self.stand_after(self.register().map_or(0, Register::patience), now);
+                self.stand_at = self.stand_at.max(planned);
+            }
+            Role::Follower | Role::Asking(_) | Role::Candidate(_) | Role::Leader(_) => {}
+        }
+    }
+
+    /// The lease that this voter honors for `leader`, whether or not the pending write survives a crash.
+    fn grantable_lease(&self, durable: &Stored, leader: MemberId, term: Epoch) -> Option<Millis> {
+        let lease_in = |state: &Stored| {
+            let has_voted = state.promised.to == Some(leader) && state.promised.epoch >= term;
+            Some(state.register.as_ref().filter(|_| has_voted)?.lease)
+        };
+        Some(lease_in(durable)?.min(lease_in(&self.stored)?))
+    }
+
+    /// Neither starts an election nor supports another candidate for the given time.
+    fn postpone_election(&mut self, duration: fn(&Register) -> Millis, now: Millis) {
+        let lease = self.register().map_or(0, duration);
+        self.lease.until = self.lease.until.max(now + lease);
+        self.stand_after(self.lease.until - now, now);
+    }
+
+    /// Applies the lease that the view asks for. The leader obeys a shorter lease at once, so it waits for a moment
+    /// when its grants are fresh enough to outlast the change.
+    pub(crate) fn change_lease(&mut self, now: Millis, out: &mut Effects) {
+        let (id, generation) = (self.id, self.view.generation);
+        let (Some(lease), Some((leadership, register))) = (self.view.lease, self.leadership_mut())
+        else {
+            return;
+        };
+        if lease == register.lease || generation < register.generation {
+            return;
+        }
+        let next = Register {
+            revision: register.revision + 1,
+            generation,
+            lease,
+            ..register.clone()
+        };
+        let mut changed = leadership.clone();
+        changed.lease_change = Some((next.version(), leadership.shortest_lease(register)));
+        if changed.lease_until(id, &next) > now + changed.shortest_lease(&next) * 2 / 3 {
+            changed.heartbeat_now(now);
+            (*leadership, *register) = (changed, next);
+            out.store = true;
+        }
+    }
+}
