@@ -71,11 +71,34 @@ fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
             "recoverableFrom is before the gap"
         );
         source.edit(&json!({"backup": {"verify": "daily"}}))?;
-        wait_for("a verified restore", LIMIT, || {
-            Ok(source.get()?["status"]["backup"]["lastVerifiedRestore"]
-                .as_str()
-                .map(drop))
+        wait_for("a verified restore, and its Database gone", LIMIT, || {
+            let is_verified = source.get()?["status"]["backup"]["lastVerifiedRestore"].is_string();
+            let trials = scene.kubectl.list("databases", "backlot.dev/verifies")?;
+            Ok((is_verified && trials.is_empty()).then_some(()))
         })
+    })
+}
+
+#[test]
+fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> {
+    with_source("async", 3, |scene, source, _| {
+        let namespace = &scene.kubectl.namespace;
+        source.edit(&json!({"durability": "Async"}))?;
+        source.wait_ready(3)?;
+        source.start_writing(11)?;
+        backlot(&["stop", "source", "--namespace", namespace])?;
+        let last = source
+            .stop_writing()?
+            .pop()
+            .context("no write succeeded")?
+            .1;
+        let copy = source.restore("copy", &json!({"store": namespace}))?;
+        copy.wait_true("Restored")?;
+        copy.start_client(&scene.image("client")?)?;
+        copy.verify(1, last)?;
+        backlot(&["start", "source", "--namespace", namespace])?;
+        source.verify(1, last)?;
+        source.wait_true("Protected").map(drop)
     })
 }
 

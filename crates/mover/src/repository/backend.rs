@@ -2,7 +2,7 @@
 //!
 //! Restic names each file after its SHA-256, so damage can be proven without a key. Backlot adds two directories
 //! that restic ignores: `spare/` has a second copy of the small files that cannot be rebuilt, and `damaged/` has
-//! an empty marker for each quarantined pack.
+//! a marker for each quarantined pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -162,7 +162,7 @@ impl Backend {
         let markers = self.store.below(QUARANTINE);
         for id in self.files(FileType::Pack)?.keys() {
             if self.is_known_damaged(FileType::Pack, id) && markers.size(&id.to_hex())?.is_none() {
-                markers.write(&id.to_hex(), vec![])?;
+                markers.write(&id.to_hex(), vec!["checksum mismatch\n".into()])?;
             }
         }
         Ok(())
