@@ -14,6 +14,9 @@ use crate::world::{NAME, NAMESPACE, World, database, laws};
 async fn a_three_member_database_is_made_with_few_objects_and_writes() {
     for elections in [Elections::Engine, Elections::Agent] {
         let mut world = World::new(elections);
+        // The operator measures the age of a pending pod against the real clock.
+        let behind = jiff::Timestamp::now().duration_since(world.server.now());
+        world.server.advance(behind);
         world
             .server
             .create(&database(NAME, json!({"members": 3})))
