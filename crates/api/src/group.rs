@@ -169,7 +169,7 @@ pub enum ChangeKind {
     Resize,
     /// A new member joins, then this one leaves.
     Move,
-    /// A person wants a new member in the place of this one. A healthy one is moved, another one leaves first.
+    /// A new member replaces this one, on request or because its data is corrupt. An unhealthy one leaves first.
     Rebuild,
 }
 

@@ -52,6 +52,10 @@ pub async fn print(client: Client, kubectl: Kubectl, Look { named, output }: Loo
     output.print(&seen, |wide| text(&seen, wide))
 }
 
+fn warning_line(warning: &backlot_api::database::Warning) -> String {
+    format!("Warning from {}: {}", warning.member, warning.message)
+}
+
 fn text(seen: &Seen, wide: bool) -> String {
     let database = &seen.database;
     let status = database.status.clone().unwrap_or_default();
@@ -107,7 +111,9 @@ fn text(seen: &Seen, wide: bool) -> String {
             said.map_or("not seen yet", |it| &it.message)
         )
     });
-    let lines: Vec<_> = operations.chain(change).chain(backup).collect();
+    let warnings = status.warnings.iter().map(warning_line);
+    let history = operations.chain(change).chain(backup);
+    let lines: Vec<_> = history.chain(warnings).collect();
     if !lines.is_empty() {
         let _ = writeln!(text, "{}\n", lines.join("\n"));
     }

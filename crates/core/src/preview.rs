@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::database::{ExposureType, GroupStatus, MemberRecord, TlsMode};
+use backlot_api::database::{Disruption, ExposureType, GroupStatus, MemberRecord, TlsMode};
 use backlot_standard::changes::{PointOfNoReturn, line};
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
@@ -31,6 +31,8 @@ pub struct Preview {
     pub stops: Option<bool>,
     /// When it cannot be taken back any more, and why.
     pub point_of_no_return: Option<String>,
+    /// What the steps will lose or interrupt, according to the image.
+    pub warnings: Vec<String>,
     /// The hash that must be approved before it begins.
     pub approval: Option<String>,
     /// When the maintenance window opens, if a step has to wait for it.
@@ -139,7 +141,32 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wan
     };
     preview.window_opens = gates::closed_until(&wanted.policy, snapshot.now)
         .filter(|_| preview.steps.iter().any(waits));
+    preview.warnings = triggered_risks(snapshot, &preview);
     preview
+}
+
+/// The messages of the risks in the status that this plan triggers.
+fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
+    let Some(status) = &snapshot.database.status else {
+        return vec![];
+    };
+    let stops = preview.stops == Some(true);
+    let triggered = status.warnings.iter().filter(|warning| {
+        let mut steps = (preview.steps.iter()).filter(|step| step.member == warning.member);
+        match warning.applies_to {
+            None => false,
+            Some(Disruption::Restart) => {
+                stops
+                    || steps.any(|it| matches!(it.action, Action::Restart | Action::MoveOrRestart))
+            }
+            // After a stop, any member can be elected.
+            Some(Disruption::LeaderChange) => {
+                (stops && status.members > 1) || steps.any(|it| it.write_gap == WriteGap::Handover)
+            }
+        }
+    });
+    let messages: BTreeSet<_> = triggered.map(|it| it.message.clone()).collect();
+    messages.into_iter().collect()
 }
 
 /// Adds who goes, comes and moves; answers the others.

@@ -63,7 +63,8 @@ impl Report {
             preview,
             ..
         } = self;
-        let mut lines = vec![];
+        let warnings = preview.warnings.iter();
+        let mut lines: Vec<_> = warnings.map(|it| format!("WARNING: {it}")).collect();
         if !self.goes_on() {
             return lines;
         }
@@ -74,7 +75,12 @@ impl Report {
                     .is_empty()
                     .then(|| "No member restarts or moves.".to_owned()),
             );
-            let point = preview.point_of_no_return.as_deref().unwrap_or("none");
+            let fallback = if preview.warnings.is_empty() {
+                "none"
+            } else {
+                "the edit can be reverted, but that does not undo the effects in the warnings"
+            };
+            let point = preview.point_of_no_return.as_deref().unwrap_or(fallback);
             lines.push(format!("Point of no return: {point}."));
         }
         let moves = preview

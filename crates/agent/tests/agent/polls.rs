@@ -67,3 +67,22 @@ fn an_engine_that_is_not_up_in_time_is_restarted() {
     member.wait("a second start", || member.status().engine.starts >= 2);
     assert!(member.log().contains("not up within startup.maxSeconds"));
 }
+
+#[test]
+fn warnings_are_reported_until_the_verb_succeeds_without_them() {
+    let mut member = TestMember::usual();
+    member.start_founded();
+    member.behave(
+        "health",
+        r#"result '{"output": {"process": "up", "ready": true}, "warnings": ["slot a is invalid"],
+            "risks": [{"on": "leaderChange", "message": "slot b is lost"}]}'; exit 0"#,
+    );
+    member.wait("warnings", || member.status().warnings.len() == 2);
+    member.behave("health", "exit 31");
+    member.wait("unknown health", || member.status().health.is_none());
+    let warnings = member.status().warnings;
+    assert!(warnings[0].applies_to.is_some());
+    assert_eq!(warnings[1].message, "slot a is invalid");
+    member.behave("health", "true");
+    member.wait("no warnings", || member.status().warnings.is_empty());
+}

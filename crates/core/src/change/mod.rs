@@ -5,6 +5,7 @@
 //! what status already records. So a crash between any two writes is followed by a reconcile that
 //! decides the same again.
 
+mod corruption;
 mod founding;
 mod joining;
 mod leading;
@@ -76,6 +77,7 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
         leading::note_election(group, next, plan);
         repairing::repair(group, next, plan);
         replacing::replace(group, next, plan);
+        corruption::order_rebuilds(group, next);
         moving::review(group, next, plan);
     }
     for stages in [MEMBERSHIP, DISRUPTIONS, LAST] {

@@ -14,7 +14,7 @@ use backlot_standard::verb::Verb;
 use super::misplacement::{Misplacement, claims, misplacement};
 use super::turns::{in_turn, window_is_closed};
 use super::upgrading::upgrade_of;
-use super::{Progress, removal};
+use super::{Progress, corruption, removal};
 use crate::cluster::{Group, stays};
 use crate::plan::{Event, Plan};
 use crate::reason::{counted, stuck, working};
@@ -98,7 +98,9 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         {
             // It waits for a volume of a class that is no longer wanted, and may never get one.
             removal::mark(group, next, member);
-        } else if let Some(order) = group.change(ChangeKind::Rebuild, &member.name) {
+        } else if let Some(order) = group.change(ChangeKind::Rebuild, &member.name)
+            && next.changes.contains(order)
+        {
             rebuild(group, next, plan, member, order);
         }
     }
@@ -116,6 +118,10 @@ fn rebuild(
     order: &Change,
 ) {
     let name = &member.name;
+    if corruption::is_delayed(group, order) {
+        let message = format!("{name} has unreadable data and will be rebuilt from the others");
+        return plan.activities.push(working("RebuildWaits", message));
+    }
     let is_well = group.is_healthy(name) && member.state == MemberState::Joined;
     // A move waits for a sick member, which therefore does not wait for the move.
     let is_moving = is_well && next.changes.iter().any(|it| it.kind == ChangeKind::Move);

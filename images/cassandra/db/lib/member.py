@@ -231,9 +231,14 @@ def settle(hosts, size):
         later("the guests fetch their data", 10)
     wanted, is_left, altered = min(3, size), size < len(hosts), []
     made = ask("madeKeyspaces")  # for accounts, or declared
-    for name, now in copies().items():
+    # system_auth grows last and shrinks first, so only a user sets a factor below its factor.
+    factors = copies()
+    for name, now in sorted(factors.items(), key=lambda it: (it[0] == "system_auth") != is_left):
         if name not in (*OWN, *made) or is_left and now <= wanted:
             continue
+        is_lowered = now < min(3, factors["system_auth"]) and not (link.ID or link.note("guest"))
+        if name in ("app", *made) and now <= size and (now > 3 or is_lowered):
+            continue  # the user chose this factor
         if name in made and now < min(3, len(hosts) - 1):
             continue  # as restored from a smaller ring: one member's repair would not fill a copy
         query = "SELECT JSON writetime(durable_writes) AS at FROM system_schema.keyspaces"
@@ -355,7 +360,7 @@ def leave():
     if not all(hosts.values()):
         refuse((SELF, "another member is down", "bring it back, or have it forgotten, first"))
     own = (*OWN, *ask("madeKeyspaces"))
-    wide = [name for name, now in copies().items() if now > left and name not in own]
+    wide = [it for it, now in copies().items() if now > left and (it not in own or now > 3)]
     if wide:
         why = f"it wants more copies than the {left} members that would remain"
         refuse(*((f"keyspace {it}", why, "lower them with ALTER KEYSPACE") for it in wide))

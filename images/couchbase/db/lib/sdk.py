@@ -9,6 +9,7 @@ import sys
 from _json import encode_basestring_ascii as quote
 
 env = os.environ
+_notices = {}
 
 
 def request():
@@ -104,11 +105,21 @@ def dump(value):
     return quote(value) if isinstance(value, str) else {None: "null"}.get(value, str(value).lower())
 
 
+def warn(text):
+    """Adds a warning for the database's status and events to the result."""
+    _notices.setdefault("warnings", []).append(text)
+
+
+def risk(on, text):
+    """Adds what a `restart` or `leaderChange` of this member would lose or interrupt."""
+    _notices.setdefault("risks", []).append({"on": on, "message": text})
+
+
 def answer(code, blockers=(), **result):
     """Each blocker is the user's object, why it stands in the way, and what to do."""
     named = [dict(zip(("object", "reason", "hint"), one)) for one in blockers]
     with open(env["DB_RESULT"] + ".new", "w", encoding="utf-8") as file:
-        file.write(dump({**result, "blockers": named}))
+        file.write(dump({**_notices, **result, "blockers": named}))
     os.rename(file.name, env["DB_RESULT"])
     sys.exit(code)
 

@@ -6,6 +6,7 @@ from collections import defaultdict
 from time import monotonic, sleep
 
 from kafka import EARLIEST, LATEST, OF_LINKS, Client, Refused
+from replicas import intended_factor
 from stream import HEAD, MARKER, TRANSACTIONAL, Unfit, Writer, head
 
 PATIENCE_SECONDS = 120  # for a failover
@@ -77,6 +78,7 @@ class Source:
         if any(outline(self.broker(it).topics()) != outline(self.topics) for it in self.brokers):
             raise Refused("the brokers do not agree on the topics")
         client, topics = self.broker(min(self.brokers)), []
+        registered = len(client.brokers(True))
         for name, topic in sorted(self.topics.items()):
             if not topic["internal"] and not name.startswith(OF_LINKS):
                 asked = [{"kind": 2, "name": name, "keys": None}]
@@ -86,6 +88,9 @@ class Source:
                 # The topic's own (1), without those that name the brokers of this cluster.
                 own = {it["name"]: it["value"] for it in configs if it["source"] == 1}
                 own = {key: it for key, it in own.items() if "throttled.replicas" not in key}
+                # A partition that is being moved has additional replicas.
+                factor = min(len(it["replicas"]) for it in topic["partitions"].values())
+                topic["factor"] = intended_factor(factor, registered)
                 topics.append({**topic, "configs": own, "compacted": "compact" in policy})
         return topics, groups
 
@@ -178,7 +183,8 @@ def write(source, file):
     out = Writer(file)
     for topic in topics:
         count = len(topic["partitions"])
-        out.put(b"T", name=topic["name"], partitions=count, configs=topic["configs"])
+        fields = {key: topic[key] for key in ("name", "configs", "factor")}
+        out.put(b"T", partitions=count, **fields)
         for index in range(count):
             while True:  # ends, at the latest when the partition begins behind the cut
                 try:

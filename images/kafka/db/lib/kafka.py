@@ -165,6 +165,12 @@ def by_topic(partitions):
     return [{"name": name, "partitions": its} for name, its in topics.items()]
 
 
+def list_topics(names):
+    """Topic names for a message."""
+    more = " and others" if len(names) > 5 else ""
+    return ("topic " if len(names) == 1 else "topics ") + ", ".join(sorted(names)[:5]) + more
+
+
 class Client:
     """A connection to a member's server, which knows by the key that another member asks. Or to
     a `door` for clients on this machine: its port, and whether it encrypts."""

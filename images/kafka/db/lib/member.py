@@ -4,9 +4,9 @@ import os
 import sys
 from time import sleep
 
-from kafka import DATA, KEY, WORKER, Client, Refused, uuid, volume
+from kafka import DATA, KEY, WORKER, Client, Refused, list_topics, uuid, volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
-from sdk import refuse, report, request, run, secret, settings, wait_for_room
+from sdk import refuse, report, request, risk, run, secret, settings, wait_for_room, warn
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
 RESTORED = env.get("DB_VOLUME_RESTORED") == "true"
@@ -56,6 +56,26 @@ def role():
     done(output={"role": name, "writable": writable, "term": quorum["epoch"]})
 
 
+def restart_outage(partitions):
+    """Describes the topics that cannot serve all clients during a restart, if there are any."""
+    topics = {topic for (topic, _), it in partitions if len(it["replicas"]) < 3}
+    return topics and (
+        f"A broker restart interrupts {list_topics(topics)}: partitions with replication factor 1 "
+        "go offline, and those with factor 2 reject acks=all unless min.insync.replicas is 1."
+    )
+
+
+def default_factor():
+    return min(3, max(1, sum(state != "leaving" for state in brokers.values())))
+
+
+def warn_of_stale_default():
+    """The active controller applies the default replication factor that it was started with."""
+    with open("/run/db/server.properties", encoding="utf-8") as file:
+        if f"default.replication.factor={default_factor()}\n" not in file:
+            warn(f"Restart the database to make {default_factor()} the default replication factor.")
+
+
 def health():
     if COPIES:
         report("ok") if os.path.exists(WORKER) else report("unknown", "Loading", "", "starting")
@@ -73,6 +93,10 @@ def health():
         report("unknown", "Fenced", "the cluster does not count on this server yet")
     # One member reads all partitions, the others need not.
     partitions = client.partitions().items() if SELF == min(serving) else []
+    if len(brokers) > 1 and (outage := restart_outage(partitions)):
+        risk("restart", outage)
+    if VOTES:
+        warn_of_stale_default()
     lost = [topic for (topic, _), it in partitions if it["leader"] < 0]
     if lost:
         why = f"{len(lost)} partitions have no leader, the first is of topic {lost[0]}"
@@ -155,7 +179,7 @@ def render():
         "advertised": ",".join(f"{name}://{it}" for name, it in addresses.items() if it),
         "protocols": ",".join([*protocols, "PEER:SSL", "CONTROLLER:SSL"]),
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
-        "copies": min(3, max(1, sum(state != "leaving" for state in brokers.values()))),
+        "copies": default_factor(),
         "cleaner": min(128 << 20, heap >> 5),
         "reserve": int(env.get("DB_VOLUME_BYTES_DATA") or 1 << 30) // 10,
     }
@@ -211,44 +235,6 @@ def join():
     done(output={"engineId": volume()})
 
 
-def reassign(client):
-    """Moves partitions until each has three copies, or as many as members stay, evenly on these and
-    their zones. A copy moves only where that evens out more than it takes, so this ends."""
-    from collections import Counter
-
-    stay = {number for number, state in brokers.items() if state == "joined"}
-    racks = {number: one["rack"] for number, one in client.brokers().items()}
-    if not stay <= racks.keys():
-        later(f"nodes {stay - racks.keys()} must serve first", 10)
-    listed = client.call("ListPartitionReassignments", timeout=10000, topics=None)["topics"]
-    moving = {(topic["name"], it["index"]): it for topic in listed for it in topic["partitions"]}
-    now = {key: it["replicas"] for key, it in client.partitions().items()}
-    for key, it in moving.items():
-        now[key] = [node for node in it["replicas"] if node not in it["removing"]]
-    load = Counter(node for nodes in now.values() for node in nodes)
-    leaders = Counter(nodes[0] for nodes in now.values())
-    steps = {}
-    for key, old in now.items():
-        load.subtract(old)
-        leaders.subtract(old[:1])
-        new = []
-        while len(new) < min(max(3, len(old)), len(stay)):
-            used = [racks[node] for node in new]
-            rank = {node: (used.count(racks[node]), load[node], node not in old) for node in stay}
-            new.append(min(stay - set(new), key=rank.get))
-        new.sort(key=lambda node: (leaders[node], node != old[0]))
-        load.update(new)
-        leaders.update(new[:1])
-        if set(new) != set(old) or new[0] != old[0]:
-            steps[key] = {"index": key[1], "replicas": new}
-    free = max(0, 20 - len(moving.keys() - steps.keys()))  # so many move at the same time
-    topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
-    if topics:
-        client.call("AlterPartitionReassignments", timeout=20000, topics=topics)
-    if left := len(steps.keys() | moving.keys()):
-        pending(f"{left} partitions to move")
-
-
 def end_votes(client, quorum, number, volume):
     """Of a member, while a majority of the others serves."""
     others = [vote["up"] for vote in quorum["voters"] if vote["id"] != number]
@@ -262,11 +248,13 @@ def end_votes(client, quorum, number, volume):
 
 
 def leave():
+    from replicas import reassign
+
     if COPIES:
         done()
     client, quorum = connect()
     if SERVES:
-        reassign(client)
+        reassign(client, brokers)
     end_votes(client, quorum, SELF, volume())
     done()
 
@@ -286,10 +274,12 @@ def forget():
 
 
 def rebalance():
+    from replicas import reassign
+
     if COPIES:
         done()
     client, _ = connect()
-    reassign(client)
+    reassign(client, brokers)
     # Members that left are registered until their server has ended.
     ghosts = client.brokers(True).keys() - client.brokers().keys() - brokers.keys()
     for ghost in ghosts:
@@ -316,26 +306,30 @@ def membership():
 
 
 def can_disrupt():
-    """A majority of the voters stays, and of each partition two copies in sync."""
+    """A majority of the voters stays, and two in-sync replicas of each partition. Where there are
+    too few for that, waiting cannot help: a restart then needs only all the others."""
+    spare = int(env.get("DB_PARAM_KIND") != "remove")
     (client, quorum), numbers = connect(), {one["id"]: one["number"] for one in present}
     partitions = client.partitions().items()
     allowed, blockers, gone = [], [], set()
     for name in env.get("DB_PARAM_MEMBERS", env["DB_SELF_ID"]).split():
         away = {*gone, numbers.get(name)}
         left = [vote["up"] and vote["id"] not in away for vote in quorum["voters"]]
-        if sum(left) <= len(left) // 2:
+        if sum(left) < min(len(left) // 2 + 1, len(left) - spare):
             reason = f"without it only {sum(left)} of {len(left)} voters serve"
             blockers.append((name, reason, "bring the others back first"))
             continue
         for (topic, _), it in partitions:
             stay = set(it["isr"]) - away
-            if len(stay) < min(2, len(it["replicas"]), len(it["isr"])):
+            if len(stay) < min(2, len(it["replicas"]) - spare, len(it["isr"])):
                 reason = f"too few copies are in sync without {name}"
-                blockers.append((f"topic {topic}", reason, "wait for them, or add members"))
+                blockers.append((f"topic {topic}", reason, "wait for its other replicas"))
                 break
         else:
             gone = away
             allowed.append(name)
+    if outage := restart_outage(it for it in partitions if gone & set(it[1]["replicas"])):
+        warn(outage)
     done(output={"allowed": allowed}, blockers=[] if allowed else blockers)
 
 

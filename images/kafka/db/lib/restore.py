@@ -11,6 +11,7 @@ from functools import lru_cache
 from shutil import copytree, rmtree
 
 from kafka import DATA, INTERNAL, LATEST, Refused, by_topic
+from replicas import DEFAULT, record
 from sdk import pending
 from stream import HEAD, TRANSACTIONAL, Head, Unfit, frames, head
 
@@ -159,6 +160,8 @@ def load_topics(client, topics, overrides):
         # The broker cuts a file off where a batch has a wrong checksum.
         if logs[f"{name}-{index}"] != {"end": end, "bytes": size(f"{WAITING}/{name}-{index}")}:
             raise Unfit(f"partition {index} of topic {name} is damaged: restore another backup")
+    known = client.topics()
+    record(client, {known[it["name"]]["id"]: it.get("factor", DEFAULT) for it in topics})
 
 
 def load_groups(client, groups, partitions):

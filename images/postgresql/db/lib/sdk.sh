@@ -13,8 +13,16 @@ quote() {
   esac
 }
 
+# warn TEXT: adds a warning for the database's status and events to the result.
+warn() { sdk_warnings="${sdk_warnings:+$sdk_warnings, }$(quote "$1")"; }
+
+# risk restart|leaderChange TEXT: adds what that disruption of this member would lose or interrupt.
+risk() { sdk_risks="${sdk_risks:+$sdk_risks, }{\"on\": \"$1\", \"message\": $(quote "$2")}"; }
+
 # answer JSON: writes the result at once or not at all: who is killed half-way leaves no half file.
 answer() {
+  [ -z "${sdk_warnings-}${sdk_risks-}" ] ||
+    set -- "{\"warnings\": [${sdk_warnings-}], \"risks\": [${sdk_risks-}], ${1#?}"
   { printf '%s\n' "$1" > "$DB_RESULT.new" && mv "$DB_RESULT.new" "$DB_RESULT"; } || exit 31
 }
 

@@ -88,7 +88,7 @@ ssl_cert_file = '$DB_SECRETS/tls/server.pem'
 ssl_key_file = '$DB_SECRETS/tls/server.pem'
 ident_file = '/dev/null'
 cluster_name = '$DB_SELF_ID'
-log_line_prefix = '%m [%p] sqlstate=%e session=%c %q%u@%d '
+log_line_prefix = '%m [%p] sqlstate=%e '
 superuser_reserved_connections = 5
 tcp_keepalives_idle = 60 # sessions of a dead node would keep their locks for two hours
 tcp_keepalives_interval = 10

@@ -308,13 +308,19 @@ critical(Node) ->
     Queues = [Q || Q <- queues(Node), is_quorum(Q), length(replicas(Q)) >= ?REPLICAS],
     [Q || running([Node]) =/= [], Q <- rabbit_quorum_queue:filter_quorum_critical(Queues)].
 
+%% The number of replicas that the queue was declared with, or the default.
+wanted_replicas(Q) ->
+    Keys = [<<"x-quorum-initial-group-size">>, <<"x-initial-cluster-size">>],
+    hd([Size || {Key, _, Size} <- amqqueue:get_arguments(Q), lists:member(Key, Keys),
+                is_integer(Size), Size > 0] ++ [?REPLICAS]).
+
 %% Gives a queue the replicas that it lacks on the nodes that stay.
 spread(Q, Stay) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Q),
     Kept = [Node || Node <- replicas(Q), lists:member(Node, Stay)],
     % Not the same nodes for every queue.
     Free = lists:sort([{erlang:phash2({Name, Node}), Node} || Node <- Stay -- Kept]),
-    Lacks = max(0, min(?REPLICAS, length(Stay)) - length(Kept)),
+    Lacks = max(0, min(wanted_replicas(Q), length(Stay)) - length(Kept)),
     [case is_quorum(Q) of
          true -> rabbit_quorum_queue:add_member(VHost, Name, Node, 5000);
          false -> rabbit_stream_queue:add_replica(VHost, Name, Node)

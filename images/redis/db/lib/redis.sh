@@ -3,6 +3,8 @@
 . /db/lib/sdk.sh
 DATA=/data/db
 KEPT=/data/meta/position # epoch, position and size of the files, as `measure` found them last
+RESUME=$DATA/resume      # exists if the engine was asked to write dump.rdb at its last stop
+LOADING=/run/db/loading  # exists from a start until the engine has loaded its data
 NOBODY='127.0.0.1 1'     # a leader that never answers: its follower takes no writes
 # Of a link. Who leads without writes follows the relay: to stand still, or to get the peer's data.
 STILL='127.0.0.1 6382' MIRROR='127.0.0.1 6383'
@@ -21,6 +23,7 @@ redis() {
   user=admin file=admin/current
   case $1 in
     localhost) to='-s /run/db/redis.sock' ;;
+    reserve) to='-s /run/db/reserve.sock' ;;
     peer) to=$TUNNEL user=$LINK_USER file=link/password ;;
     *) to="-h $1 -p $PORT $CHANNEL" ;;
   esac
@@ -29,8 +32,15 @@ redis() {
   # shellcheck disable=SC2086
   replies=$(printf 'AUTH %s %s\n%s\n' "$user" "$password" "$3" |
     timeout "$2" redis-cli $to --no-raw 2>&1) || [ $? -ne 124 ] || return
+  case "$1 $replies" in
+    # The login was turned away, so no command has run: maxclients is reached.
+    'localhost Error: '* | 'localhost (error) ERR max number'*)
+      redis reserve "$2" "$3"
+      return
+      ;;
+  esac
   printf '%s\n' "${replies#OK?}"
-  case $replies in *'(error)'* | 'Could not connect'*) return 1 ;; esac
+  case $replies in *'(error)'* | 'Could not connect'* | 'Error: '*) return 1 ;; esac
 }
 
 # look [HOST]: reads an engine's state into variables named like the fields of INFO, and the mark of
@@ -40,9 +50,9 @@ redis() {
 # then `foreign` is its name and epoch, which says nothing about elections here.
 look() {
   role='' master_host='' master_link_status='' master_sync_in_progress=0 held='' marked=0 before=0
-  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) foreign=''
+  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) foreign='' aof_current_size=0
   [ -n "${DB_LINK_ROLE-}" ] && marks='backlot_*' || marks=$mark
-  text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory
+  text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory clients
 FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
   # `read` would ask for every byte by itself.
   IFS=$(printf '\n\r') && set -f
@@ -79,7 +89,8 @@ leave_relay() {
 
 # are_old: whether the files are still those of before a copy; they are written in the background.
 are_old() {
-  [ "$aof_rewrite_scheduled" != 0 ] || [ -e $DATA/appendonlydir/temp-appendonly.aof.incr ]
+  [ "$aof_enabled $aof_rewrite_scheduled" != '1 0' ] ||
+    [ -e $DATA/appendonlydir/temp-appendonly.aof.incr ]
 }
 
 # measure: sets `position`, how many bytes the group had written when it wrote the newest of this
@@ -112,6 +123,7 @@ measure() {
 lead() {
   # Without copies, or with its memory full, the engine would refuse the mark. Data has only one.
   redis localhost 10 "CONFIG SET min-replicas-to-write 0 maxmemory 0
+CLIENT UNPAUSE
 REPLICAOF NO ONE${foreign:+
 MULTI
 FUNCTION DELETE ${foreign%:*}}

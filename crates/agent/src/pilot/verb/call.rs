@@ -45,6 +45,7 @@ impl Pilot {
             Ok((directory, env)) => self.run_call(call.verb, rule, directory, env, data).await,
             Err(error) => Outcome::failed(Exit::Failed, "CallNotPossible", error.to_string()),
         };
+        self.record_warnings(call.verb, &outcome);
         self.record_call(call, &outcome, started.elapsed());
         outcome
     }

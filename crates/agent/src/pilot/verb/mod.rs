@@ -6,3 +6,4 @@ pub mod directory;
 pub mod lanes;
 pub mod request;
 pub mod secrets;
+pub mod warnings;

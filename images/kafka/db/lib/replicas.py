@@ -1,0 +1,101 @@
+"""Places replicas on brokers, and keeps each topic's replication factor.
+
+The default factor is three, or the number of brokers if that is smaller. Kafka does not record
+whether a topic was created with the default, so a topic that has the default factor follows it.
+While a topic cannot have its factor (too few brokers, or just restored), the factor is recorded in
+the cluster's metadata, in the same way as the state of accounts.
+"""
+
+from collections import Counter
+
+from accounts import acls, change, note
+from kafka import INTERNAL, OF_LINKS, list_topics
+from sdk import env, later, pending, refuse, warn
+
+DEFAULT = 3
+PREFIX = "backlot replicas "
+CLUSTER = "default"  # key of the default factor at the last reassignment; other keys are topic ids
+
+
+def records(client):
+    """The ACLs that hold recorded factors, by key."""
+    own = (it for it in acls(client) if it == note("backlot", it.name))
+    return {it.name.split()[-2]: it for it in own if it.name.startswith(PREFIX)}
+
+
+def record(client, factors):
+    """Records replication factors by key."""
+    entries = [note("backlot", f"{PREFIX}{key} {factor}") for key, factor in factors.items()]
+    change(client, "CreateAcls", entries)
+
+
+def intended_factor(factor, broker_count):
+    """The factor that a topic should have when there are enough brokers."""
+    return DEFAULT if factor == min(DEFAULT, broker_count) else factor
+
+
+def wanted_factors(client, brokers, assignment):
+    """By topic name, the factors that may differ from the current ones. They are recorded first."""
+    states, stored = Counter(brokers.values()), records(client)
+    recorded = {key: int(it.name.split()[-1]) for key, it in stored.items()}
+    staying = states["joined"]
+    default = min(DEFAULT, staying)
+    previous = recorded.get(CLUSTER, min(DEFAULT, staying + states["leaving"]))
+    factors, new = {}, {}
+    for name, topic in client.topics().items():
+        current = len(assignment.get((name, 0), []))
+        if name in INTERNAL or name.startswith(OF_LINKS):
+            factors[name] = DEFAULT
+        elif topic["id"] in recorded:
+            factors[name] = recorded[topic["id"]]
+        elif current and (previous != default or current > staying):
+            factors[name] = new[topic["id"]] = intended_factor(current, previous)
+        if env["DB_VERB"] == "leave" and current > staying and factors[name] != DEFAULT:
+            reason = f"its replication factor is {current}, but only {staying} brokers would remain"
+            refuse((f"topic {name}", reason, "keep more members, or delete the topic"))
+    record(client, new)
+    if recorded.get(CLUSTER) != default:
+        change(client, "DeleteAcls", [stored[CLUSTER]] if CLUSTER in stored else [])
+        record(client, {CLUSTER: default})
+    return factors
+
+
+def reassign(client, brokers):
+    """Spreads replicas evenly over the brokers that stay and over their zones. A replica moves only
+    if that improves the balance, so this terminates. `brokers` maps node ids to member states."""
+    stay = {number for number, state in brokers.items() if state == "joined"}
+    racks = {number: one["rack"] for number, one in client.brokers().items()}
+    if not stay <= racks.keys():
+        later(f"nodes {stay - racks.keys()} must serve first", 10)
+    listed = client.call("ListPartitionReassignments", timeout=10000, topics=None)["topics"]
+    moving = {(topic["name"], it["index"]): it for topic in listed for it in topic["partitions"]}
+    now = {key: it["replicas"] for key, it in client.partitions().items()}
+    for key, it in moving.items():
+        now[key] = [node for node in it["replicas"] if node not in it["removing"]]
+    factors = wanted_factors(client, brokers, now)
+    load = Counter(node for nodes in now.values() for node in nodes)
+    leaders = Counter(nodes[0] for nodes in now.values())
+    steps = {}
+    for key, old in now.items():
+        load.subtract(old)
+        leaders.subtract(old[:1])
+        new = []
+        while len(new) < min(factors.get(key[0], len(old)), len(stay)):
+            used = [racks[node] for node in new]
+            rank = {node: (used.count(racks[node]), load[node], node not in old) for node in stay}
+            new.append(min(stay - set(new), key=rank.get))
+        new.sort(key=lambda node: (leaders[node], node != old[0]))
+        load.update(new)
+        leaders.update(new[:1])
+        if set(new) != set(old) or new[0] != old[0]:
+            steps[key] = {"index": key[1], "replicas": new}
+    if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != len(now[key])}:
+        warn(f"The replication factor of {list_topics(resized)} follows the number of brokers.")
+    free = max(0, 20 - len(moving.keys() - steps.keys()))  # so many move at the same time
+    topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
+    if topics:
+        client.call("AlterPartitionReassignments", timeout=20000, topics=topics)
+    if left := len(steps.keys() | moving.keys()):
+        pending(f"{left} partitions to move")
+    if len(stay) >= max([DEFAULT, *factors.values()]):
+        change(client, "DeleteAcls", [it for key, it in records(client).items() if key != CLUSTER])
