@@ -4,7 +4,7 @@
 //! bridge that time. They rely only on state that is already on disk, and change nothing but timers.
 
 use crate::participant::{Effects, Participant, Role};
-use crate::{Epoch, MemberId, Message, Millis, Register, Stored};
+use crate::{Claim, Epoch, MemberId, Message, Millis, Register, Stored};
 
 /// How often [`Participant::while_storing`] is called without a message.
 pub const KEEPALIVE_INTERVAL: Millis = 150;
@@ -81,7 +81,7 @@ impl Participant {
         let promised = self.stored.promised.epoch;
         match self.role {
             Role::Candidate(_) if epoch == promised => {
-                self.postpone_election(Register::patience, now)
+                self.postpone_election(Register::patience, now);
             }
             Role::Follower | Role::Asking(_) if epoch >= promised => {
                 self.role = Role::Follower;
@@ -100,6 +100,13 @@ impl Participant {
             Some(state.register.as_ref().filter(|_| has_voted)?.lease)
         };
         Some(lease_in(durable)?.min(lease_in(&self.stored)?))
+    }
+
+    /// Gives a chosen successor more time than other candidates, so that a busy one does not lose the switchover.
+    pub(crate) fn wait_for_successor(&mut self, claim: Claim, now: Millis) {
+        if matches!(claim, Claim::Succession { .. }) {
+            self.postpone_election(Register::pace, now);
+        }
     }
 
     /// Neither starts an election nor supports another candidate for the given time.

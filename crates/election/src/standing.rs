@@ -44,6 +44,7 @@ impl Participant {
             _ => BTreeSet::new(),
         };
         self.promise_to(self.id, epoch, now, out);
+        self.wait_for_successor(claim, now);
         self.give_order(Order::Fence);
         for voter in asked.iter().filter(|voter| *voter != self.id) {
             out.send(voter, Message::Prepare { epoch, claim });

@@ -53,6 +53,7 @@ impl Participant {
             return;
         }
         self.promise_to(from, epoch, now, out);
+        self.wait_for_successor(claim, now);
         self.role = Role::Follower;
         // Only to the leader whose data it receives anyway, a vote changes nothing.
         if !(claim == Claim::Renewal && self.follows(from)) {

@@ -252,13 +252,10 @@ async fn pilot(settings: Settings) -> Result<(), PilotError> {
     if member.id.is_empty() || member.cluster_uid.is_empty() {
         return Err(PilotError::Environment);
     }
-    let started = |what: &str, result: std::io::Result<()>| {
-        result.map_err(|error| PilotError::Start {
-            what: what.to_owned(),
-            error,
-        })
-    };
-    started("/run/db cannot be prepared", prepare_tmpfs(&settings))?;
+    prepare_tmpfs(&settings).map_err(|error| PilotError::Start {
+        what: "/run/db cannot be prepared".to_owned(),
+        error,
+    })?;
     let image = image::load(&settings.paths);
     let identity = tls::Identity::load(
         &settings.paths.at(layout::IDENTITY_DIR),

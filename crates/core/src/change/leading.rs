@@ -37,8 +37,7 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     if !is_ours || elects || group.record.leader.is_some() {
         return Progress::Settled;
     }
-    let candidates = group.record.members.iter();
-    let voters: Vec<_> = candidates
+    let voters: Vec<_> = (group.record.members.iter())
         .filter(|member| may_have_data(group, member))
         .collect();
     let heard: Vec<_> = voters
