@@ -7,6 +7,7 @@ from json import dumps, loads
 from time import time
 
 import link
+from live import LIVE
 from others import SELF, peers, told
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
 from sdk import refuse, report, request, run, secret, settings, table, wait_for_room
@@ -17,17 +18,6 @@ HOST = f"{DATA}/host"  # the ring's id of this volume
 EXPORTER = "-javaagent:/opt/cassandra/jmx_prometheus_javaagent-1.0.1.jar=9404:/db/lib/metrics.yaml"
 OWN = ("app", "backlot_restore", "system_auth", "system_distributed", "system_traces")
 COPIES = "replication = {'class': 'NetworkTopologyStrategy', 'dc1': %d}"
-LIVE = {  # what the server calls the settings that it takes while it runs
-    "compaction_throughput": "CompactionThroughputMbPerSec",
-    "stream_throughput_outbound": "StreamThroughputMebibytesPerSec",
-    "concurrent_compactors": "ConcurrentCompactors",
-    "read_request_timeout": "ReadRpcTimeout",
-    "range_request_timeout": "RangeRpcTimeout",
-    "write_request_timeout": "WriteRpcTimeout",
-    "tombstone_warn_threshold": "TombstoneWarnThreshold",
-    "tombstone_failure_threshold": "TombstoneFailureThreshold",
-    "max_hint_window": "MaxHintWindow",
-}
 SHARE = int(env.get("DB_PARAM_SHARE", 0))
 # When this work began, in milliseconds: the caller hands it back in each call.
 BEGUN = env.get("DB_PARAM_HANDLE") or str(int(time() * 1000))
