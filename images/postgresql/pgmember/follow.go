@@ -28,7 +28,7 @@ func follow(req request) (result, error) {
 }
 
 func needsClone(req request, reason string) error {
-	return refusal(req.self.id, reason, "Save any data that only this member has, then rebuild it.")
+	return refusal(req.self.id, reason+".", "Save data that only this member has, then rebuild it.")
 }
 
 func connectToLeader(req request) (changed bool, err error) {

@@ -69,6 +69,9 @@ func health(req request) (result, error) {
 	if seen.status["streaming"] == "true" && exists(inRunDir(staleSlotsFile)) {
 		dropStaleSlots(req)
 	}
+	if !seen.follows && seen.probeErr == nil && exists(inRunDir(syncPendingFile)) {
+		trySyncLeader(req)
+	}
 	if report.Ready {
 		return done, removeAll(inRunDir(startCountFile))
 	}

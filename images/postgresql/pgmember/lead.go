@@ -18,6 +18,8 @@ const (
 	quorumFile   = "quorum.conf"
 	// asyncFile exists while sessions may still commit without waiting for a standby.
 	asyncFile = "unconfirmed"
+	// syncPendingFile exists while a new leader has not updated its slots and privileges.
+	syncPendingFile = "sync-pending"
 	// optionalSQL limits how long a role change waits for SQL that it can do without.
 	optionalSQL = 2 * time.Second
 )
@@ -115,11 +117,14 @@ func isPromoted() bool {
 		strings.Contains(readOptional(data.path("postmaster.pid")), "\nready")
 }
 
-// trySyncLeader tolerates a failure: a follower creates its own slot if it finds none.
+// trySyncLeader tolerates a failure. Health repeats it, and a follower can create its own slot.
 func trySyncLeader(req request) {
 	if _, err := syncLeader(req, optionalSQL); err != nil {
-		logf("replication slots and privileges were not updated: %v", err)
+		logf("replication slots and privileges will be updated later: %v", err)
+		_ = touch(inRunDir(syncPendingFile))
+		return
 	}
+	_ = removeAll(inRunDir(syncPendingFile))
 }
 
 func leadsAsStandby() bool {
