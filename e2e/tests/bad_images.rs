@@ -192,6 +192,7 @@ fn profile(class: &str) -> Profile {
             message: String::new(),
         },
         demo: vec![],
+        stress: [].into(),
         live: None,
         restart: None,
     }

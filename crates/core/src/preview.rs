@@ -152,16 +152,18 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
     };
     let stops = preview.stops == Some(true);
     let triggered = status.warnings.iter().filter(|warning| {
-        let mut steps = (preview.steps.iter()).filter(|step| step.member == warning.member);
+        let mut own_steps = (preview.steps.iter()).filter(|step| step.member == warning.member);
         match warning.applies_to {
             None => false,
             Some(Disruption::Restart) => {
                 stops
-                    || steps.any(|it| matches!(it.action, Action::Restart | Action::MoveOrRestart))
+                    || own_steps
+                        .any(|it| matches!(it.action, Action::Restart | Action::MoveOrRestart))
             }
             // After a stop, any member can be elected.
             Some(Disruption::LeaderChange) => {
-                (stops && status.members > 1) || steps.any(|it| it.write_gap == WriteGap::Handover)
+                (stops && status.members > 1)
+                    || own_steps.any(|it| it.write_gap == WriteGap::Handover)
             }
         }
     });

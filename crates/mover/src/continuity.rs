@@ -57,8 +57,8 @@ pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) ->
     let marks = &marks[marks.partition_point(|it| it.timestamp() < backup.taken.finished.0)..];
     let last = &marks.last()?.segment;
     let mut marked = marks.iter().map(|mark| &mark.segment);
-    let lost = marked.find(|name| (first..=last).contains(name) && !segments.contains_key(*name));
-    let mut missing = Vec::from_iter(lost.cloned());
+    let absent = marked.find(|name| (first..=last).contains(name) && !segments.contains_key(*name));
+    let mut missing = Vec::from_iter(absent.cloned());
     if let Some(names) = &backup.segment_names {
         missing.extend(first_skipped(names, first, last, segments));
         let history = names.history_between(first, last);

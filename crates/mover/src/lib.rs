@@ -111,7 +111,7 @@ fn find_when_archived(
     loop {
         match restore::find(site, choice, depth) {
             Err(error) if error.downcast_ref().is_some_and(is_recent) => {
-                around.pause(Duration::from_secs(15))
+                around.pause(Duration::from_secs(15));
             }
             found => return found,
         }

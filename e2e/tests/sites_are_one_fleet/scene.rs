@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::down;
 use backlot_e2e::cluster::xtask;
 use backlot_e2e::database::Database;

@@ -58,7 +58,9 @@ fn an_outdated_secret_reaches_no_member_binding_or_volume() {
         .data
         .as_mut()
         .unwrap();
-    entries.values_mut().for_each(|it| it.0.push(b'x'));
+    for entry in entries.values_mut() {
+        entry.0.push(b'x');
+    }
     entries.insert("serial".into(), ByteString(b"1".into()));
     world.settle();
     world.objects.secret = old;
