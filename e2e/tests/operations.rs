@@ -118,7 +118,8 @@ fn force_leader(_: &Scene, database: &Database) -> Result<()> {
     let force = json!({"recoverQuorum": {"acceptDataLoss": true, "member": members[0]}});
     database.order("force", &force)?;
     database.wait_complete("force")?;
-    ensure!(database.leader()?.as_ref() == Some(&members[0]));
+    let leader = wait_for("a leader in status", LIMIT, || database.leader())?;
+    ensure!(leader == members[0]);
     database.write(1, 10)?;
     database.verify(1, 50)
 }

@@ -98,7 +98,9 @@ impl Pilot {
             role: manifest.and_then(|manifest| {
                 let mut role = fresh(state.role.as_ref(), manifest)?.clone();
                 // The engine's own count of its leaders may be any.
-                role.term = (state.register.as_ref()).map_or(role.term, |known| Some(known.term));
+                if state.election.is_some() {
+                    role.term = state.register.as_ref().map(|known| known.term);
+                }
                 // To its engine the leader of a mirror is a follower.
                 if state.has_taken_lead() && state.session.lead != Lead::Writing {
                     role.role = Role::Leader;
