@@ -60,6 +60,7 @@ default = Cluster(1, 1)
 assert [default.scale(3), default.scale(1, "leave"), default.scale(5)] == [[3], [1], [3]]
 
 restored = Cluster(1, 1, 1, 1)
+restored.acls.clear()  # a restore records the factors before the first rebalance
 record(restored, {"t0": 1, "t1": 2, "t2": 5})
 assert [restored.scale(3), restored.scale(5)] == [[1, 2, 3], [1, 2, 5]]
 assert len(restored.acls) == 1, "only the default remains recorded"

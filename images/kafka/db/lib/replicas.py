@@ -2,8 +2,8 @@
 
 The default factor is three, or the number of brokers if that is smaller. Kafka does not record
 whether a topic was created with the default, so a topic that has the default factor follows it.
-While a topic cannot have its factor (too few brokers, or just restored), the factor is recorded in
-the cluster's metadata, in the same way as the state of accounts.
+While a topic may lack its factor (during moves, with too few brokers, or after a restore), it is
+recorded in the cluster's metadata, in the same way as the state of accounts.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ def intended_factor(factor, broker_count):
 
 
 def wanted_factors(client, brokers, assignment):
-    """By topic name, the factors that may differ from the current ones. They are recorded first."""
+    """The factors by topic name. They are recorded first: a move adds replicas for a while."""
     states, stored = Counter(brokers.values()), records(client)
     recorded = {key: int(it.name.split()[-1]) for key, it in stored.items()}
     staying = states["joined"]
@@ -48,9 +48,10 @@ def wanted_factors(client, brokers, assignment):
             factors[name] = DEFAULT
         elif topic["id"] in recorded:
             factors[name] = recorded[topic["id"]]
-        elif current and (previous != default or current > staying):
+        elif current:
             factors[name] = new[topic["id"]] = intended_factor(current, previous)
-        if env["DB_VERB"] == "leave" and current > staying and factors[name] != DEFAULT:
+        is_chosen = factors.get(name, DEFAULT) != DEFAULT
+        if env["DB_VERB"] == "leave" and is_chosen and min(current, factors[name]) > staying:
             reason = f"its replication factor is {current}, but only {staying} brokers would remain"
             refuse((f"topic {name}", reason, "keep more members, or delete the topic"))
     record(client, new)
