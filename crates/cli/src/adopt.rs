@@ -152,12 +152,11 @@ impl Adoption {
     /// Creates the claim, and points the volume at it. The volume is never available to other claims.
     async fn bind(&self, name: &str, volume: &PersistentVolume) -> Result<()> {
         let claims = self.named.api::<PersistentVolumeClaim>(&self.client);
-        let claim = match claims.get_opt(name).await? {
-            Some(claim) => claim,
-            None => {
-                let claim = serde_json::from_value(build::claim_for_volume(volume))?;
-                claims.create(&PostParams::default(), &claim).await?
-            }
+        let claim = if let Some(claim) = claims.get_opt(name).await? {
+            claim
+        } else {
+            let claim = serde_json::from_value(build::claim_for_volume(volume))?;
+            claims.create(&PostParams::default(), &claim).await?
         };
         ensure!(
             claim.spec.as_ref().and_then(|it| it.volume_name.as_ref())

@@ -1,5 +1,5 @@
 # The members' agents elect the leader; the engine always starts without taking writes.
-standard: "0.10"
+standard: "0.12"
 engine: postgresql
 version: "15"
 components:

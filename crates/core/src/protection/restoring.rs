@@ -175,7 +175,7 @@ fn begin(
     );
     let mut cluster = mover::cluster(subject.database(), names, domain);
     cluster.repository = repository;
-    let work = Work::Task(Task::Restore(cluster, choice));
+    let work = Work::Task(Task::Restore(cluster, Box::new(choice)));
     mover::want(facts, subject, job, (store, work), step);
     mover::not_started(facts, job)
 }
@@ -230,14 +230,14 @@ fn finish(
         .mask_image
         .as_ref()
         .map(|mask| format!("; masked by {mask}"));
-    verify(
-        facts,
-        subject,
-        from,
-        what + &masked.unwrap_or_default(),
-        status,
-        step,
-    )
+    // Agents forget warnings when they restart, as they do at the end of an in-place restore.
+    let warnings = status
+        .warnings
+        .iter()
+        .filter(|it| it.verb == Verb::Restore.name());
+    let warnings = warnings.map(|it| format!("; warning: {}", it.message));
+    let what = [what].into_iter().chain(masked).chain(warnings).collect();
+    verify(facts, subject, from, what, status, step)
 }
 
 /// Has the data checked once the Database is ready; answers what it is when that is done.

@@ -141,7 +141,7 @@ impl State {
             .and_then(|view| view::compare(&view, held, seen_epoch).map(|()| view));
         let view = accepted.map_err(|refusal| AgentError::Refused {
             status: match refusal {
-                Refusal::Signature | Refusal::Cluster { .. } => 403,
+                Refusal::Signature | Refusal::Cluster { .. } | Refusal::Namespace(_) => 403,
                 Refusal::Unreadable(_) => 400,
                 Refusal::OldEpoch { .. }
                 | Refusal::OldLink(_)

@@ -19,13 +19,13 @@ link_wal() {
 }
 
 # scan_wal LAST_SEGMENT [TIME]: sets `last_commit` to the position of the last transaction end up to
-# TIME, and raises `prepared`, `locks` and `connections` to the highest settings that the source had.
+# TIME, and raises `prepared`, `locks` and `connections` to the source's highest settings.
 # Fails if the WAL ends before both TIME and LAST_SEGMENT.
 scan_wal() {
   start=$(sed -n 's/^START WAL LOCATION: \([^ ]*\).*/\1/p' backup_label 2> /dev/null) ||
     start=$(control "Latest checkpoint's REDO location")
-  number=${1#????????}
-  end=$(((0x${number%????????} << 32) + (0x${number#????????} + 1) * $(control 'Bytes per WAL segment')))
+  number=${1#????????} size=$(control 'Bytes per WAL segment')
+  end=$(((0x${number%????????} << 32) + (0x${number#????????} + 1) * size))
   [ $end -gt $(((0x${start%/*} << 32) + 0x${start#*/})) ] || return 0
   link_wal "$1"
   {

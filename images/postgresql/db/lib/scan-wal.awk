@@ -19,7 +19,8 @@ BEGIN {
   connections = raised(connections, "max_connections")
 }
 
-/^rmgr: Transaction / && match($0, /desc: (COMMIT|(COMMIT|ABORT)_PREPARED [0-9]+:|PREPARE gid .*:) 2[0-9]+-/) {
+/^rmgr: Transaction / &&
+  match($0, /desc: (COMMIT|(COMMIT|ABORT)_PREPARED [0-9]+:|PREPARE gid .*:) 2[0-9]+-/) {
   if (time != "" && substr($0, RSTART + RLENGTH - 5, 26) > time) {
     complete = 1
     exit

@@ -331,7 +331,13 @@ impl World {
             .and_then(|status| status.phase.as_deref());
         let is_deleted = self.database.metadata.deletion_timestamp.is_some();
         // The operator stops the members itself, so that their last log segments are archived.
-        let is_draining = is_deleted && self.database.spec.backup.iter().any(|it| it.log_archive);
+        let is_draining = is_deleted
+            && self
+                .database
+                .spec
+                .backup
+                .iter()
+                .any(|it| it.policy.log_archive);
         let all_go = is_draining || self.is_deleted_with_volumes() || self.database.spec.stopped;
         if all_go || matches!(phase, Some("Failed" | "Succeeded")) {
             return;
