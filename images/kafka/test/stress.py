@@ -72,7 +72,7 @@ def create_topic(name, replication_factor=-1):
 
 
 def transactions():
-    """Transactions with large records that stay open for 20 seconds, and abort or commit in turn."""
+    """Large transactions that stay open for 20 seconds, and abort or commit in turn."""
     create_topic("transactions")
     producer = Producer(settings() | TRANSACTIONAL)
     producer.init_transactions(60)

@@ -55,7 +55,7 @@ def benchmark():
 
 
 def transactions():
-    """An open MULTI, a blocked reader, a subscriber that never reads, and unacknowledged entries."""
+    """An open MULTI, a blocked reader, a subscriber that never reads, and pending entries."""
     client = connect()
     queued, blocked, subscriber = (client.connection_pool.get_connection() for _ in range(3))
     blocked.send_command("BLPOP", "empty", 0)

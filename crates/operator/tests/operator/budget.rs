@@ -10,19 +10,24 @@ use serde_json::json;
 
 use crate::world::{NAME, NAMESPACE, World, database, laws};
 
+async fn create_database(elections: Elections) -> World {
+    let mut world = World::new(elections);
+    // The operator measures the age of a pending pod against the real clock.
+    let behind = jiff::Timestamp::now().duration_since(world.server.now());
+    world.server.advance(behind);
+    world
+        .server
+        .create(&database(NAME, json!({"members": 3})))
+        .unwrap();
+    world.settle().await;
+    world.must_be_ready();
+    world
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_three_member_database_is_made_with_few_objects_and_writes() {
     for elections in [Elections::Engine, Elections::Agent] {
-        let mut world = World::new(elections);
-        // The operator measures the age of a pending pod against the real clock.
-        let behind = jiff::Timestamp::now().duration_since(world.server.now());
-        world.server.advance(behind);
-        world
-            .server
-            .create(&database(NAME, json!({"members": 3})))
-            .unwrap();
-        world.settle().await;
-        world.must_be_ready();
+        let world = create_database(elections).await;
         let writes: Vec<_> = world
             .connection
             .writes()
