@@ -180,6 +180,10 @@ impl Leadership {
         register: &Register,
         now: Millis,
     ) -> bool {
+        if !register.voters.contains(member) {
+            // After a forced recovery, non-voters have the only usable data if the promotion fails.
+            return self.writable;
+        }
         let has_all =
             |voter| voter == leader || voter != member && self.is_ready(voter, register, now);
         let (patience, time) = leases_to_rebuild(register.durability);
@@ -196,6 +200,6 @@ impl Leadership {
         let first = voters().find(|(_, peer)| waits(peer));
         let is_its_turn = first.is_some_and(|(first, _)| *first == member)
             && !voters().any(|(_, peer)| is_copied(peer));
-        !register.voters.contains(member) || register.voters.have_majority(has_all) || is_its_turn
+        register.voters.have_majority(has_all) || is_its_turn
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::membership::RECOVERY;
 use crate::participant::{Effects, Lease, Participant, Promised, Role};
 use crate::{
     Chain, Claim, Epoch, Heartbeat, HeartbeatAck, MemberId, Message, Millis, Order, Position,
@@ -125,6 +126,14 @@ impl Participant {
         newest.is_some() && self.engine.copied_in == newest
     }
 
+    /// Whether a recovery has replaced the leader of `term`. That leader may still have a majority of the old voters.
+    /// It gets no refusal, which would make it renew above the recovery; the new leader's heartbeat deposes it.
+    fn predates_recovery(&self, term: Epoch) -> bool {
+        // Half the jump allows for elections among the members that were cut off.
+        self.register()
+            .is_some_and(|own| own.term.saturating_sub(term) > RECOVERY / 2)
+    }
+
     pub(crate) fn on_heartbeat(
         &mut self,
         from: MemberId,
@@ -137,7 +146,7 @@ impl Participant {
             to,
         } = self.stored.promised;
         let register = &heartbeat.register;
-        if register.leader != from {
+        if register.leader != from || self.predates_recovery(register.term) {
             return;
         }
         if register.epoch < promised {

@@ -16,21 +16,19 @@ import (
 
 func cloneDir() dataDir { return dataDir(onVolume("db.clone")) }
 
-// stalePath exists from the permission to replace the data until that data is out of the way.
+// stalePath exists from the first change to the old data until its replacement is complete.
 func stalePath() string { return onVolume("db.stale") }
 
 // asidePath keeps replaced data for a week.
 func asidePath() string { return onVolume("db.aside") }
 
+// mayReplace reports whether this call or an interrupted one has permission to replace the data.
+func mayReplace() bool { return param("REPLACE") == "true" || exists(stalePath()) }
+
 // clone ignores the request's via, because only the leader has a slot for this member.
 func clone(req request) (done result, err error) {
 	data := liveData()
-	if param("REPLACE") == "true" && exists(data.path()) {
-		if err := touch(stalePath()); err != nil {
-			return done, err
-		}
-	}
-	if exists(data.path("PG_VERSION")) && !exists(stalePath()) {
+	if exists(data.path("PG_VERSION")) && !mayReplace() {
 		return done, nil
 	}
 	if req.intent != "follower" {
@@ -92,6 +90,14 @@ func setAside(program string, options ...string) error {
 	return os.Chtimes(asidePath(), time.Now(), time.Now())
 }
 
+// verifySource makes the leader verify its page checksums without sending any data. This member
+// may have the last good copy of a page. With --wal-method=none it would wait for the archiver.
+func verifySource(leader conninfo) error {
+	_, err := run("pg_basebackup", "--dbname", string(leader), "--target=blackhole",
+		"--wal-method=fetch", "--checkpoint=fast", "--no-manifest")
+	return err
+}
+
 func baseBackup(req request, leader conninfo) error {
 	// The directory itself must stay: it tells prepare that the data is incomplete, not lost.
 	if err := os.MkdirAll(cloneDir().path(), 0o700); err != nil {
@@ -100,7 +106,14 @@ func baseBackup(req request, leader conninfo) error {
 	if err := removeAll(glob(cloneDir().path("*"))...); err != nil {
 		return err
 	}
-	if exists(stalePath()) {
+	if mayReplace() && exists(liveData().path()) {
+		if err := verifySource(leader); err != nil {
+			return later("keeping this member's data, because that of %s cannot be copied: %v",
+				req.leaderHost, err)
+		}
+		if err := touch(stalePath()); err != nil {
+			return err
+		}
 		if err := setAside("mv"); err != nil {
 			return err
 		}
@@ -179,7 +192,7 @@ func (c controlFile) segmentOf(l lineage, at lsn) string {
 
 // rewind leaves a consistent copy of the leader's data in db.clone.
 func rewind(req request, leader conninfo, theirs lineage) error {
-	if !exists(liveData().controlPath()) || !exists(stalePath()) {
+	if !exists(liveData().controlPath()) || !mayReplace() {
 		return errors.New("the member has no data")
 	}
 	w, err := liveData().wal()
@@ -193,11 +206,12 @@ func rewind(req request, leader conninfo, theirs lineage) error {
 	if _, err := leader.sql("checkpoint"); err != nil {
 		return err
 	}
-	if req.durability != "Quorum" {
-		// The diverged writes may have been acknowledged.
-		if err := setAside("cp", "--archive", "--reflink=auto"); err != nil {
-			return err
-		}
+	// The diverged writes may have been acknowledged: with Async, or before a forced recovery.
+	if err := setAside("cp", "--archive", "--reflink=auto"); err != nil {
+		return err
+	}
+	if err := touch(stalePath()); err != nil {
+		return err
 	}
 	w.dir = cloneDir()
 	if err := removeAll(w.dir.path()); err != nil {

@@ -65,6 +65,19 @@ fn a_stuck_leader_is_replaced() {
 }
 
 #[test]
+fn an_engine_that_is_stuck_from_its_start_is_restarted() {
+    let mut group = group(3);
+    let follower = (group.wait_for_leader(None) + 1) % 3;
+    let member = &mut group.members[follower];
+    member.kill();
+    report(member, "stuck");
+    member.start();
+    member.wait("the stuck engine is restarted", || {
+        member.log().contains("it cannot serve any client") && member.status().engine.starts > 1
+    });
+}
+
+#[test]
 fn a_leader_with_a_stalled_volume_is_replaced() {
     let group = group(3);
     let first = group.wait_for_leader(None);

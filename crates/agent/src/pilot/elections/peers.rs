@@ -16,8 +16,8 @@ use backlot_standard::request::Member;
 use bytes::Bytes;
 use futures::future::select_ok;
 use http_body_util::Full;
-use hyper::Request;
 use hyper::client::conn::http1::SendRequest;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
@@ -212,6 +212,8 @@ async fn connect_to(
     Ok(sender)
 }
 
+/// Fails if the connection is unusable. An older agent rejects message types that it does not know; that loses only
+/// this message, and must not discard the ones queued behind it.
 async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) -> io::Result<()> {
     let request = Request::post(PATH)
         .header(hyper::header::HOST, "member")
@@ -219,9 +221,40 @@ async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) ->
         .map_err(io::Error::other)?;
     connection.ready().await.map_err(io::Error::other)?;
     let answer = connection.send_request(request).await;
-    if answer.map_err(io::Error::other)?.status().is_success() {
+    let status = answer.map_err(io::Error::other)?.status();
+    if status.is_success() || status.is_client_error() && status != StatusCode::FORBIDDEN {
         Ok(())
     } else {
         Err(io::Error::other("the member does not take the message"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::{Response, client, server, service::service_fn};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_rejected_message_is_not_a_connection_failure() {
+        for (status, is_usable) in [(400_u16, true), (403, false)] {
+            let (near, far) = tokio::io::duplex(1024);
+            let reject = service_fn(move |_| async move {
+                Response::builder()
+                    .status(status)
+                    .body(Full::<Bytes>::default())
+            });
+            tokio::spawn(
+                server::conn::http1::Builder::new().serve_connection(TokioIo::new(far), reject),
+            );
+            let (mut sender, connection) = client::conn::http1::handshake(TokioIo::new(near))
+                .await
+                .unwrap();
+            tokio::spawn(connection);
+            assert_eq!(
+                post_over(&mut sender, Bytes::new()).await.is_ok(),
+                is_usable
+            );
+        }
     }
 }

@@ -43,8 +43,10 @@ pub async fn assess(pilot: &Pilot, starts: u32, health: Option<&HealthOutput>) {
             .filter(|(earlier, _)| Some(*earlier) == symptom);
         let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
         state.engine.symptom = symptom.map(|symptom| (symptom, since));
-        // The startup timeout and the volume probe cover the first two cases.
-        if !state.is_running()
+        // A starting engine may be busy or silent until the startup timeout, but waiting does not help a stuck one.
+        let is_stuck = symptom == Some(Symptom::Stuck) && !state.engine.stopping;
+        // The volume probe handles stalled volumes.
+        if !(state.is_running() || is_stuck)
             || !state.stalled_volumes.is_empty()
             || state.group_peers(&pilot.member.id).is_empty()
         {
