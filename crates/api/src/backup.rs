@@ -85,6 +85,9 @@ pub struct BackupStatus {
     /// Identity of the cluster that it is of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_uid: Option<String>,
+    /// UID of the namespace that owns its data in the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace_uid: Option<String>,
     /// What the store has, once that was read back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub taken: Option<Taken>,

@@ -46,7 +46,7 @@ pub enum Task {
     /// Take a backup, then remove those that are not kept.
     Backup(Cluster, Box<Order>),
     /// Give a backup to the members: the founder alone, or all of a cluster that runs.
-    Restore(Cluster, Choice),
+    Restore(Cluster, Box<Choice>),
     /// Have a member check its data; and whether an image has masked it.
     Verify(Cluster, bool),
     /// Store the logs of these clusters, until that fails for long.
@@ -133,6 +133,9 @@ pub struct Order {
     pub minimum_retention_days: u32,
     /// UID of the namespace that will own the backup.
     pub namespace_uid: Option<String>,
+    /// Whether `spec.copies` grants the backups of earlier namespaces with the same name.
+    #[serde(default)]
+    pub inherits_backups: bool,
     /// Whether the cluster was created by a restore.
     #[serde(default)]
     pub is_restored: bool,

@@ -97,6 +97,8 @@ pub const RECEIPT: &str = "backlot.dev/receipt";
 pub const ESCROW: &str = "backlot.dev/escrow";
 /// Annotation of a retained volume: a digest of the content of [`ESCROW`].
 pub const ESCROW_DIGEST: &str = "backlot.dev/escrow-digest";
+/// Annotation of a retained volume: the serial number of the Secret in [`ESCROW`].
+pub const ESCROW_SERIAL: &str = "backlot.dev/escrow-serial";
 /// Annotation of a cluster's Secret: the namespace in which its link was recorded.
 pub const LINK_NAMESPACE: &str = "backlot.dev/link-namespace";
 /// Label of generated objects that hold addresses. Restored into another namespace, they would lead clients to the original.

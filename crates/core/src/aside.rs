@@ -14,9 +14,10 @@ use crate::cluster::comes_up;
 use crate::conditions::Conditions as _;
 use crate::origin::{RESTORING, pending_switch};
 use crate::plan::{Plan, Succession, Target, Write};
+use crate::protection::PROTECTED;
 use crate::reason::{Activity, paused, stuck, working};
 use crate::snapshot::{Counterpart, Snapshot, annotation, belongs_to, label};
-use crate::{deletion, final_archive, names, staging, stopping, validate};
+use crate::{deletion, final_archive, names, pods, staging, stopping, validate};
 
 /// Whether an object is of a cluster that was set aside.
 pub(crate) fn has<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
@@ -50,6 +51,22 @@ pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
         .filter(|it| it.metadata.deletion_timestamp.is_none())
         .and_then(pending_switch);
     switch.is_some_and(|it| Some(&it.cluster_uid) == snapshot.database.metadata.uid.as_ref())
+}
+
+/// Reports a pod of the old cluster that a switch would wait for indefinitely.
+pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<Activity> {
+    let all = snapshot.objects.pods.iter();
+    all.filter(|pod| belongs_to(*pod, cluster_uid)).find_map(|pod| {
+        let name = pod.name_any();
+        let is_silent = snapshot.agents.get(&name).is_none_or(|it| it.known().is_none());
+        let unreachable = (is_silent && pods::has_stale_status(pod)).then(|| {
+            let message = format!(
+                "the node of pod {name} is unreachable. If it is lost, make sure that it stays off, and delete its Node object"
+            );
+            stuck("PodTerminating", message)
+        });
+        pods::overdue(pod, snapshot.now).or(unreachable)
+    })
 }
 
 /// The next step of a switch.
@@ -130,7 +147,8 @@ fn transfer_secret(
     }
     let why = "the Database is restored in place";
     if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
-        return working(RESTORING, left);
+        return unstoppable_pod(snapshot, &restore.replaces)
+            .unwrap_or_else(|| working(RESTORING, left));
     }
     plan.writes.push(Write::Succession(Succession {
         name,
@@ -155,6 +173,11 @@ pub(crate) fn status(
             let staged = staged.status.clone().unwrap_or_default();
             backup.restored = staged.backup.and_then(|it| it.restored);
             backup.last_verified_restore = None;
+            backup.last_backup = None;
+            backup.last_volume_snapshot = None;
+            backup.recoverable_from = None;
+            backup.recoverable_to = None;
+            status.conditions.retain(|it| it.type_ != PROTECTED);
             status.cluster_uid = Some(restore.cluster_uid.clone());
             status.groups = staged.groups;
             status.tls = staged.tls;

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::snapshot::{Snapshot, annotation, belongs_to, entry};
-use crate::{build, credentials, founding_record, gates, names};
+use crate::snapshot::{Snapshot, annotation, belongs_to, entry, label};
+use crate::{build, credentials, founding_record, gates, names, staging};
 
 /// Name of the only reader, directory and file of the sealed content.
 const NAME: &str = "secret";
@@ -55,11 +55,22 @@ fn derive_key(secret: &Secret, prefix: &str) -> Option<String> {
     Some(format!("{:x}", hash.finalize()))
 }
 
+/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the status.
+pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
+    let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
+    let volumes = snapshot.objects.volumes.values();
+    volumes
+        .filter(|it| belongs_to(*it, cluster_uid))
+        .filter_map(|it| annotation(it, labels::ESCROW_SERIAL)?.parse::<u64>().ok())
+        .filter(|serial| *serial > 0)
+        .max()
+}
+
 /// The annotations that bring a volume's copy up to date; `None` if it is, or if the Secret must not be copied.
 pub(crate) fn annotations(
     snapshot: &Snapshot,
     volume: &PersistentVolume,
-) -> Option<[(&'static str, Value); 2]> {
+) -> Option<[(&'static str, Value); 3]> {
     let (secret, status) = (
         snapshot.objects.secret.as_deref()?,
         snapshot.database.status.as_ref()?,
@@ -100,8 +111,15 @@ pub(crate) fn annotations(
         image: image.clone(),
         sealed: Sealed::new(&files, entry(secret, "ca.key")?, readers)?,
     };
+    // The volumes of a staging Database move to a Secret that has its own serial numbers.
+    let serial =
+        credentials::serial(secret).filter(|_| staging::target(&snapshot.database).is_none());
     Some([
         (labels::ESCROW, json!(escrow).to_string().into()),
         (labels::ESCROW_DIGEST, digest.into()),
+        (
+            labels::ESCROW_SERIAL,
+            serial.unwrap_or(0).to_string().into(),
+        ),
     ])
 }

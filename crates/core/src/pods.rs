@@ -106,6 +106,18 @@ pub(crate) fn overdue(pod: &Pod, now: Timestamp) -> Option<Activity> {
     })
 }
 
+/// Whether a pod is unready although its kubelet last reported ready containers, as on an unreachable node.
+pub(crate) fn has_stale_status(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|it| it.conditions.iter().flatten());
+    conditions
+        .clone()
+        .any(|it| it.type_ == "Ready" && it.status != "True")
+        && conditions.any(|it| it.type_ == "ContainersReady" && it.status == "True")
+}
+
 /// What the scheduler or kubelet says stands in the way of a pod.
 pub fn trouble(pod: &Pod) -> Option<String> {
     if let Some(message) = unschedulable(pod) {

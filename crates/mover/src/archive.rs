@@ -62,7 +62,14 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                 let audit = with_room(|| Audit::new(&site))?;
                 state.insert((audit, Log::of(&site, &site.uid)?.marks(0)?.pop()))
             };
-            let mark = round(&site, last.as_ref(), || around.now())?;
+            let mark = round(&site, last.as_ref(), || around.now()).inspect_err(|_| {
+                if let Some(last) = last.as_ref().filter(|_| cluster.is_stopping) {
+                    // The engines may have stopped under an earlier archiver. A round empties the spools even then.
+                    if let Err(error) = mark_tail(&site, last) {
+                        tracing::warn!(error = sentence(&error), "cannot mark the end of the log");
+                    }
+                }
+            })?;
             *last = Some(mark.clone());
             let report = with_room(|| audit.check(&site, around.now()))?;
             if cluster.is_stopping {
@@ -142,16 +149,19 @@ fn follow_shutdown(
 }
 
 /// Stores the spool of a member whose engine may have stopped, and marks the new end of the log.
-///
-/// The mark repeats the time of `last`, because only a running leader can vouch for a later one.
 pub fn store_tail(
     site: &Site,
     member: &dyn Member,
     last: &Mark,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
+    drain(&Log::of(site, &site.uid)?, member, false, now)?;
+    mark_tail(site, last)
+}
+
+/// Marks the newest stored segment with the time of `last`: only a running leader can vouch for a later one.
+fn mark_tail(site: &Site, last: &Mark) -> Result<()> {
     let log = Log::of(site, &site.uid)?;
-    drain(&log, member, false, now)?;
     // Names of another length are not segments, but files such as a timeline's history.
     let mut names = log.segments(&last.segment)?.into_keys();
     let newest = names.rfind(|name| name.len() == last.segment.len());

@@ -8,13 +8,15 @@ use jiff::Timestamp;
 
 use crate::Site;
 use crate::continuity::{first_gap, list_after};
-use crate::log::{Log, Segments};
+use crate::log::{Log, Segments, restored_bytes};
 use crate::repository::{Depth, Record, Repository, Snapshot};
 
 /// Seconds between checks of the backups and of the log before the newest one.
 const FULL_CHECK_INTERVAL: i64 = 900;
 /// Segments that each check downloads, in rotation, to detect corruption.
 const SAMPLED_SEGMENTS: usize = 4;
+/// The log's size is rounded down to this, so that the report of a quiet database rarely changes.
+const SIZE_STEP: u64 = 16 << 20;
 
 /// State that is kept between checks.
 pub struct Audit {
@@ -54,8 +56,13 @@ impl Audit {
             self.check_backups(site, &log)?;
             self.last_full_check = Some((now.as_second(), files));
         }
+        let checked_at = self.last_full_check.as_ref().map(|it| it.0);
         let Some(newest) = self.newest.clone() else {
-            return Ok(ArchiveReport::default());
+            // Only the operator knows whether a backup should exist.
+            return Ok(ArchiveReport {
+                checked_at,
+                ..ArchiveReport::default()
+            });
         };
         let (marks, mut segments) = list_after(&log, &newest)?;
         self.sample(&log, &segments)?;
@@ -64,6 +71,9 @@ impl Audit {
         let message = gap.as_ref().map(|gap| gap.describe(&newest.name));
         let reachable = gap.map(|gap| gap.reachable.unwrap_or(newest.taken.finished.0));
         Ok(ArchiveReport {
+            checked_at,
+            newest_backup: Some(newest.taken.finished.0.as_second()),
+            log_bytes: restored_bytes(segments.values()) / SIZE_STEP * SIZE_STEP,
             recoverable_from: self.recoverable_from,
             problem: message
                 .or(self.newest_damage.clone())

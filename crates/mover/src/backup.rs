@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::backup::Taken;
 use backlot_api::job::{Order, Outcome};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
+use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -129,7 +130,10 @@ fn write(
             .collect(),
         namespace_uid: order.namespace_uid.clone(),
         is_restored: order.is_restored,
-        segment_names: order.segment_names.clone(),
+        segment_names: order.segment_names.clone().map(|names| SegmentNames {
+            rollover: output.segment_rollover.or(names.rollover),
+            ..names
+        }),
         taken: Taken {
             snapshot: String::new(),
             member: name,
@@ -173,7 +177,14 @@ fn maintain(site: &Site, repository: &Repository, order: &Order, now: Timestamp)
     // The log is cut first, so that it outlives its backup by one cycle and a running restore can finish.
     cut_log(site, repository)?;
     repository.forget(&expired(&own_backups(site, repository, order)?, order, now))?;
-    repository.prune()
+    repository.prune()?;
+    let is_foreign = |it: &Snapshot| it.record.cluster_uid == site.uid && !may_expire(it, order);
+    ensure!(
+        !repository.snapshots()?.iter().any(is_foreign),
+        "some belong to an earlier namespace with the same name, and retain all log since. An administrator adds \
+         the namespace as both `from` and `to` to spec.copies of the BackupStore"
+    );
+    Ok(())
 }
 
 /// Applies retention without a grace period, and deletes what failed backups have uploaded.
@@ -196,11 +207,13 @@ fn free_space(site: &Site, order: &Order, now: Timestamp) -> Result<()> {
     repository.prune_now()
 }
 
+fn may_expire(backup: &Snapshot, order: &Order) -> bool {
+    order.inherits_backups || backup.record.belongs_to(order.namespace_uid.as_deref())
+}
+
 fn own_backups(site: &Site, repository: &Repository, order: &Order) -> Result<Vec<Snapshot>> {
     let mut own = repository.snapshots()?;
-    own.retain(|it| {
-        it.record.cluster_uid == site.uid && it.record.belongs_to(order.namespace_uid.as_deref())
-    });
+    own.retain(|it| it.record.cluster_uid == site.uid && may_expire(it, order));
     Ok(own)
 }
 

@@ -80,7 +80,8 @@ fn first_skipped(
     for (timeline, number) in segments.keys().filter_map(|name| names.parse(name)) {
         stored.entry(number).or_default().push(timeline);
     }
-    for number in start..=end {
+    let numbers = std::iter::successors(Some(start), |number| names.next(*number));
+    for number in numbers.take_while(|number| *number <= end) {
         let timelines = stored.get(&number).into_iter().flatten();
         match timelines
             .filter(|it| (timeline..=last_timeline).contains(it))

@@ -1,4 +1,4 @@
-//! A cluster's log in a store, beside its repository: `log/UID/segments/NAME=MILLISECONDS` and
+//! A cluster's log in a store, beside its repository: `log/UID/segments/NAME=MILLISECONDS-BYTES` and
 //! `log/UID/marks/SECONDS=NAME`. A mark says that every write until then is in segments up to that one.
 //!
 //! An object is a nonce of 12 bytes, then zstd within ChaCha20-Poly1305 (RFC 8439), bound to its path below
@@ -73,7 +73,11 @@ impl Log {
     /// Stores a segment.
     pub fn add(&self, name: &str, content: &[u8], now: Timestamp) -> Result<()> {
         self.write(
-            &format!("segments/{name}={:015}", now.as_millisecond()),
+            &format!(
+                "segments/{name}={:015}-{}",
+                now.as_millisecond(),
+                sparse_size(content)
+            ),
             content,
         )
     }
@@ -184,6 +188,22 @@ impl Log {
     fn bound(&self, object: &str) -> Aad<String> {
         Aad::from(format!("{}/{object}", self.uid))
     }
+}
+
+/// Size without blocks of zeros, which make up most of a segment that was ended early.
+fn sparse_size(content: &[u8]) -> usize {
+    static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
+    let blocks = content.chunks(ZEROS.len());
+    blocks
+        .filter(|block| **block != ZEROS)
+        .map(<[u8]>::len)
+        .sum()
+}
+
+/// Disk space that a restore needs for these segment objects, according to their names.
+pub(crate) fn restored_bytes<'a>(objects: impl Iterator<Item = &'a String>) -> u64 {
+    let sizes = objects.filter_map(|it| it.split_once('=')?.1.split_once('-')?.1.parse().ok());
+    sizes.fold(0, u64::saturating_add)
 }
 
 /// In lower case.

@@ -11,7 +11,7 @@ use backlot_standard::backup::{BackupOutput, is_segment_name};
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
-use crate::log::{Log, Mark};
+use crate::log::{Log, Mark, restored_bytes};
 use crate::member::{Input, Member};
 use crate::repository::{Depth, Reader, Repository, Snapshot};
 use crate::{Site, search};
@@ -39,14 +39,6 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     let (repository, all) = search::permitted(site, choice)?;
     let (snapshot, end) = search::select(site, (&repository, &all), choice, depth)?;
     let (record, taken) = (&snapshot.record, &snapshot.record.taken);
-    if let Some(capacity) = choice.max_bytes.filter(|capacity| taken.bytes > *capacity) {
-        bail!(search::Refused(format!(
-            "backup {} has {} MiB, but the volume holds only {} MiB; raise spec.storage.size",
-            record.name,
-            taken.bytes.div_ceil(1 << 20),
-            capacity >> 20
-        )));
-    }
     let log = Log::of(site, &record.cluster_uid)?;
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
@@ -55,6 +47,21 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     };
     // The backup already contains an idle log's last segment, which may since have been lost.
     let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));
+    let replayed = segments(&log, taken.log_from.as_ref(), end.as_ref())?;
+    let bytes = restored_bytes(replayed.iter().map(|it| &it.1)).saturating_add(taken.bytes);
+    if let Some(capacity) = choice.max_bytes.filter(|capacity| bytes > *capacity) {
+        bail!(search::Refused(format!(
+            "backup {} has {} MiB{}, but the volume holds only {} MiB; raise spec.storage.size",
+            record.name,
+            bytes.div_ceil(1 << 20),
+            if replayed.is_empty() {
+                ""
+            } else {
+                " with its log"
+            },
+            capacity >> 20
+        )));
+    }
     Ok(Found {
         restored: Restored {
             backup: record.name.clone(),

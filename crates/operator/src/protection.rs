@@ -311,6 +311,8 @@ impl<A: Agents> Controller for Stores<A> {
                 caches.with_offers(&namespace, |offers| archiver::wanted(&own, offers, &facts));
             wanted.extend(archivers.into_iter().flatten());
         }
+        let members = shared(caches.pods.all());
+        archiver::defer_replacement(&mut wanted, &pods, &members, Timestamp::now());
         let mut failed = FailedActs::default();
         for act in archiver::acts(wanted, &pods) {
             // One that fails holds up no other; its Databases say that their log is behind.

@@ -129,6 +129,9 @@ pub struct BackupOutput {
     /// While there is a spool: no segment whose name sorts before this one is needed to go on from the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
+    /// Replaces `backup.segmentNames.rollover` where that depends on the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub segment_rollover: Option<u64>,
 }
 
 /// Output of `backup` with the part `begin`.
@@ -178,6 +181,12 @@ pub struct LogStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ArchiveReport {
+    /// When the backups in the store were last read.
+    pub checked_at: Option<i64>,
+    /// End of the newest backup with a log that the store had then.
+    pub newest_backup: Option<i64>,
+    /// Approximate disk space that the log after that backup needs in a restore.
+    pub log_bytes: u64,
     /// End of the oldest backup whose log reaches the newest backup without a gap.
     pub recoverable_from: Option<i64>,
     /// Why the present state cannot be restored from the newest backup.

@@ -17,6 +17,9 @@ pub struct SegmentNames {
     /// Name of the file that recovery needs to switch to a timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
+    /// The value at which the last run of `#` returns to zero and carries. By default it uses all values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollover: Option<u64>,
 }
 
 impl SegmentNames {
@@ -42,6 +45,18 @@ impl SegmentNames {
         };
         let (timeline, number) = (value(TIMELINE)?, value(NUMBER)?);
         (self.format(timeline, number) == name).then_some((timeline, number))
+    }
+
+    /// Returns the number of the segment that follows `number`.
+    pub fn next(&self, number: u64) -> Option<u64> {
+        let letters = self.segment.chars().rev().skip_while(|it| *it != NUMBER);
+        let mask = letters
+            .take_while(|it| *it == NUMBER)
+            .fold(0, |mask: u64, _| mask << 4 | 0xF);
+        let carries = self
+            .rollover
+            .is_some_and(|it| (number & mask).checked_add(1) == Some(it));
+        if carries { number | mask } else { number }.checked_add(1)
     }
 
     /// Returns the name of a segment.

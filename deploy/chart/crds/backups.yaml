@@ -117,6 +117,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              namespaceUid:
+                description: UID of the namespace that owns its data in the store.
+                nullable: true
+                type: string
               observedGeneration:
                 default: -1
                 description: Generation of the spec that this status describes.

@@ -11,6 +11,7 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::build::password_key;
+use crate::escrow;
 use crate::plan::{Activity, stuck};
 use crate::snapshot::{Snapshot, entry};
 
@@ -127,15 +128,18 @@ pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
         .status
         .as_ref()
         .and_then(|it| it.secret_serial);
-    seen.max(snapshot.objects.secret.as_deref().and_then(serial))
+    seen.max(escrow::highest_serial(snapshot))
+        .max(snapshot.objects.secret.as_deref().and_then(serial))
 }
 
 /// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would revive revoked credentials.
 pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     let secret = snapshot.objects.secret.as_deref()?;
-    let status = snapshot.database.status.as_ref()?;
-    let steps = status.rotation.as_ref().map_or(0, |it| it.steps);
-    let is_older = serial(secret) < status.secret_serial
+    let status = snapshot.database.status.as_ref();
+    let steps = status
+        .and_then(|it| it.rotation.as_ref())
+        .map_or(0, |it| it.steps);
+    let is_older = serial(secret) < highest_serial(snapshot)
         || Record::of(secret).unwrap_or_default().steps < steps;
     is_older.then(|| {
         let (name, database) = (secret.name_any(), snapshot.database.name_any());

@@ -5,13 +5,14 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use backlot_api::job::Task;
 use backlot_api::{Database, Shared};
 use backlot_standard::request::MemberState;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::mover::{self, Mover, Work};
 use super::stores::Offers;
 use super::{Act, wants_archive};
-use crate::snapshot::OperatorFacts;
+use crate::snapshot::{OperatorFacts, belongs_to};
 use crate::{names, pods, stopping};
 
 /// Whether a Database wants an archiver, if its type has a spool.
@@ -67,6 +68,39 @@ pub fn wanted(
         .map(ResourceExt::name_any)
         .filter_map(of_store)
         .collect()
+}
+
+/// Keeps a running archiver while members of a stopping cluster are in their grace period. Its replacement might
+/// start too late for their last segments.
+pub fn defer_replacement(
+    wanted: &mut [Mover],
+    archivers: &[Shared<Pod>],
+    members: &[Shared<Pod>],
+    now: Timestamp,
+) {
+    let is_terminating = |pod: &Pod| {
+        pod.metadata
+            .deletion_timestamp
+            .as_ref()
+            .is_some_and(|end| now < end.0)
+    };
+    for archiver in wanted {
+        let Work::Task(task) = &archiver.work else {
+            continue;
+        };
+        let is_draining = task.clusters().iter().any(|cluster| {
+            cluster.is_stopping
+                && members
+                    .iter()
+                    .any(|pod| is_terminating(pod) && belongs_to(pod, &cluster.uid))
+        });
+        let running = archivers
+            .iter()
+            .find(|pod| pod.name_any() == archiver.name && !mover::is_pending(pod));
+        if is_draining && let Some(job) = running.and_then(|pod| mover::job_of(pod)) {
+            job.clone_into(&mut archiver.job);
+        }
+    }
 }
 
 /// What brings the pods of archivers to those that are wanted. No act depends on another.

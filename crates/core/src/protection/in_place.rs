@@ -254,6 +254,12 @@ fn follow(
         let message = "the version or a password of the Database changed during the restore; create another Operation";
         return Err(refuse(RESTORE_REFUSED, message));
     }
+    if let Some(obstacle) = aside::unstoppable_pod(subject.snapshot, &restore.replaces) {
+        return Ok(Waits(
+            RESTORING,
+            format!("the switch waits: {}", obstacle.message),
+        ));
+    }
     if is_backing_up(facts) {
         let message = "the switch waits for a running backup; delete the Backup to switch now";
         return Ok(Waits(RESTORING, message.to_owned()));

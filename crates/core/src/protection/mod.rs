@@ -200,7 +200,7 @@ fn look_after(
         // No backup is due without writes, but a requested one gets an answer.
         taking::advance(facts, subject, step);
         snapshots::finish(of_snapshots, subject, step);
-        verdict::tell_stopped(subject, &mut status);
+        verdict::tell_stopped(facts, subject, &mut status);
         return write_status(database, status, step);
     }
     let is_restoring = restoring::advance(facts, subject, &mut status, step);
@@ -330,12 +330,17 @@ impl<'a> Subject<'a> {
             .settings
             .and_then(|it| facts.offers.store(&it.store).ok());
         let first = store.and_then(|it| it.metadata.creation_timestamp.as_ref());
+        let may_restore = |owner: &String| {
+            owner == facts.offers.uid
+                || store.is_some_and(|it| facts.offers.may_copy(it, facts.offers.namespace))
+        };
         let is_own = |backup: &&Shared<Backup>| {
             let status = backup.status.as_ref();
             status
                 .filter(|_| first.is_none_or(|first| first.0 <= made(backup)))
                 .is_some_and(|status| {
                     status.cluster_uid.as_ref() == Some(&self.wanted.cluster_uid)
+                        && status.namespace_uid.as_ref().is_none_or(may_restore)
                         && self
                             .settings
                             .is_none_or(|it| status.store.as_ref() == Some(&it.store))

@@ -2,7 +2,7 @@
 
 use backlot_api::labels;
 
-use super::{Facts, Subject, taken};
+use super::{Facts, Subject, taken, verdict};
 use crate::quantity::show_bytes;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::{belongs_to, label};
@@ -55,21 +55,38 @@ pub(super) fn check_topology(wanted: &Wanted) -> Result<(), String> {
     }
 }
 
-/// Fails if the newest backup cannot be restored onto the Database's own spec.
-pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
-    check_topology(subject.wanted).map_err(|why| refuse(NOT_RESTORABLE, why))?;
+/// Sizes of the newest backup and of the log after it.
+fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> {
     let newest = subject
         .own(facts)
         .into_iter()
         .rev()
-        .find_map(|it| taken(it));
-    match newest.zip(max_backup_bytes(subject)) {
-        Some((backup, max)) if backup.bytes > max => Err(refuse(
+        .find_map(|it| taken(it))?;
+    let report = verdict::archive_report(subject)
+        .filter(|it| it.newest_backup == Some(newest.finished.0.as_second()));
+    Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
+}
+
+/// Whether the log takes half of the space that a restore has for it, so that a new backup should shorten it.
+pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
+    let sizes = restore_bytes(facts, subject).zip(max_backup_bytes(subject));
+    // The lower limit prevents continuous backups of a nearly full volume.
+    sizes.is_some_and(|((backup, log), max)| {
+        backup < max && log > ((max - backup) / 2).max(max / 20)
+    })
+}
+
+/// Fails if the newest backup cannot be restored onto the Database's own spec.
+pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
+    check_topology(subject.wanted).map_err(|why| refuse(NOT_RESTORABLE, why))?;
+    match restore_bytes(facts, subject).zip(max_backup_bytes(subject)) {
+        Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             NOT_RESTORABLE,
             format!(
-                "the newest backup has {} MiB, but a restore loads all data into one member, and a volume of {} can \
+                "the newest backup has {} MiB{}, but a restore loads all data into one member, and a volume of {} can \
                  restore at most {} MiB. Raise spec.storage.size",
-                backup.bytes.div_ceil(1 << 20),
+                backup.saturating_add(log).div_ceil(1 << 20),
+                if log > 0 { " with its log" } else { "" },
                 show_bytes(volume_bytes(subject)),
                 max >> 20
             ),

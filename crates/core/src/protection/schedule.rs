@@ -71,7 +71,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         &settings.policy.schedule,
         lacks_base(facts, subject)
             || has_other_data(facts, subject)
-            || needs_repair(facts, subject),
+            || needs_repair(facts, subject)
+            || super::preflight::is_log_too_long(facts, subject),
         step,
     );
     let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store).is_ok();

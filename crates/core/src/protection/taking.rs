@@ -91,6 +91,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         )) => {
             forget(facts, &status, kept.as_deref(), step);
             let message = summary(&taken, warning);
+            status.namespace_uid = Some(facts.offers.uid.to_owned());
             status.taken = Some(*taken);
             State::Complete(message)
         }
@@ -289,6 +290,7 @@ fn order(
         about: json!({"spec": database.spec, "manifest": manifest, "groups": groups}),
         minimum_retention_days: store.spec.minimum_retention_days.unwrap_or(0),
         namespace_uid: Some(facts.offers.uid.to_owned()),
+        inherits_backups: facts.offers.may_copy(store, facts.offers.namespace),
         is_restored: database
             .status
             .as_ref()

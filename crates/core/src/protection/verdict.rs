@@ -17,6 +17,9 @@ use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
 use crate::{final_archive, names};
 
+/// Seconds by which the clocks of the operator and an archiver may differ.
+const CLOCK_SKEW: i64 = 60;
+
 pub(super) fn tell(
     [facts, of_snapshots]: [&Facts<'_>; 2],
     subject: Subject<'_>,
@@ -79,7 +82,11 @@ pub(super) fn tell(
 }
 
 /// Updates the status of a stopped Database, whose members no longer report on the log.
-pub(super) fn tell_stopped(subject: Subject<'_>, status: &mut DatabaseStatus) {
+pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut DatabaseStatus) {
+    if subject.settings.is_some() && subject.own(facts).iter().all(|it| taken(it).is_none()) {
+        let message = "the current data has no backup; start the Database to take one";
+        return subject.say(status, (PROTECTED, false, "NoBackupYet", message));
+    }
     let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {
         return;
@@ -108,7 +115,7 @@ fn time(unix_seconds: i64) -> Option<Time> {
 }
 
 /// The archiver's latest report, preferably from the leader: every successful round reaches it.
-fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
+pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
     let reporting = subject
         .members()
         .flatten()
@@ -145,15 +152,35 @@ fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
 }
 
 /// Damage that the archiver found, unless a later backup has resolved it.
-pub(super) fn archive_problem<'a>(
-    facts: &Facts<'_>,
-    subject: Subject<'a>,
-) -> Option<&'a ArchiveProblem> {
+pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option<ArchiveProblem> {
     let newest = log_bases(facts, subject).into_iter().max();
-    archive_report(subject)?
+    let report = archive_report(subject)?;
+    let damage = report
         .problem
-        .as_ref()
-        .filter(|it| newest <= time(it.backup_finished))
+        .clone()
+        .filter(|it| newest <= time(it.backup_finished));
+    damage.or_else(|| missing_backup(facts, subject, report))
+}
+
+/// Reports the newest Backup with a log if the archiver did not find it after it was complete.
+fn missing_backup(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    report: &ArchiveReport,
+) -> Option<ArchiveProblem> {
+    let mut own = subject.own(facts).into_iter();
+    let backup = own.rfind(|it| taken(it).is_some_and(|it| it.log_from.is_some()))?;
+    let finished = taken(backup)?.finished.0.as_second();
+    let completed = find(conditions_of(backup), "Complete")?
+        .last_transition_time
+        .0;
+    let is_missing = report.newest_backup < Some(finished)
+        && completed.as_second() + CLOCK_SKEW < report.checked_at?;
+    is_missing.then(|| ArchiveProblem {
+        backup_finished: finished,
+        recoverable_to: None,
+        message: format!("backup {} is missing from the store", backup.name_any()),
+    })
 }
 
 /// How far the store has the log, by the middle one of the members' words: one may be new, or lie.

@@ -402,10 +402,13 @@ fn stopping(
         || "is deleted".to_owned(),
         |activity| activity.message.clone(),
     );
-    let verdicts = vec![
+    let activity = plan.activities.first();
+    let obstacle = activity.filter(|it| it.kind == ActivityKind::Stuck);
+    let mut verdicts = vec![
         verdict("Ready", false, reason, message.clone()),
-        verdict("Progressing", true, reason, message.clone()),
+        verdict("Progressing", obstacle.is_none(), reason, message.clone()),
     ];
+    verdicts.extend(obstacle.map(|it| verdict("Degraded", true, it.reason, message.clone())));
     DatabaseStatus {
         observed_generation: generation,
         summary: Some(truncate(&format!("{reason}: {message}"))),

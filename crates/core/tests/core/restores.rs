@@ -1,9 +1,12 @@
 //! A restore is complete or refused.
 
-use backlot_api::Operation;
 use backlot_api::job::Task;
+use backlot_api::{Operation, labels};
 use backlot_core::plan::Write;
+use backlot_core::snapshot::Snapshot;
 use backlot_core::{reconcile, status, validate};
+use jiff::SignedDuration;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::scene::{Scene, read};
@@ -214,4 +217,72 @@ fn a_restored_database_survives_the_restore_of_its_namespace() {
     scene.settle();
     scene.assert("Ready", "True");
     assert_eq!(scene.task(), None);
+}
+
+#[test]
+fn warnings_of_a_restore_stay_in_its_condition() {
+    let mut scene = Scene::new(json!({"members": 1, "restoreFrom": from()}));
+    scene.world.restored = true;
+    scene.world.settle();
+    let warning = json!([{"member": "orders-0", "verb": "restore", "message": "x is missing"}]);
+    scene.world.database.status.as_mut().unwrap().warnings = read(warning);
+    scene.settle();
+    scene.world.settle();
+    scene.assert(
+        "Restored",
+        "True Restored: a backup of orders; warning: x is missing",
+    );
+}
+
+#[test]
+fn the_switch_waits_for_an_unreachable_node() {
+    let mut scene = staged();
+    let conditions = json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]);
+    let pod = &mut scene.world.objects.pods[2];
+    pod.status = read(json!({"phase": "Running", "conditions": conditions}));
+    scene.world.agents.remove(&pod.name_any());
+    report(&mut scene, &PREPARED);
+    let said = json!(scene.operations[0].status).to_string();
+    assert!(said.contains("the switch waits: the node of"), "{said}");
+    assert!(!stops_members(&scene));
+    scene.world.objects.pods.pop();
+    scene.settle();
+    assert!(stops_members(&scene));
+
+    let overdue = scene.now - SignedDuration::from_hours(1);
+    scene.world.objects.pods[0].metadata.deletion_timestamp = Some(overdue.into());
+    let snapshot = scene.snapshot();
+    record_status(&mut scene, &snapshot);
+    scene.assert("Degraded", "True PodTerminating");
+}
+
+fn record_status(scene: &mut Scene, snapshot: &Snapshot) {
+    let validation = validate::validate(snapshot);
+    let plan = reconcile::plan(snapshot, &validation);
+    scene.world.database.status = Some(status::status(snapshot, &validation, &plan));
+}
+
+#[test]
+fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    scene.world.edit(json!({"stopped": true}));
+    scene.world.settle();
+    let mut scene = order(scene, None);
+    report(&mut scene, &PREPARED);
+    scene.assert("Protected", "True");
+    let secret = scene.world.objects.secret.as_mut().unwrap();
+    secret
+        .labels_mut()
+        .insert(labels::CLUSTER_UID.into(), "trial".into());
+    scene.world.objects.claims.clear();
+    for _ in 0..2 {
+        let snapshot = scene.snapshot();
+        record_status(&mut scene, &snapshot);
+    }
+    scene.settle();
+    scene.assert("Available", "False Stopped");
+    scene.assert("Protected", "False NoBackupYet");
+    assert!(json!(scene.world.database.status)["backup"]["lastBackup"].is_null());
 }

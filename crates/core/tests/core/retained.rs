@@ -68,6 +68,13 @@ fn an_outdated_secret_reaches_no_member_binding_or_volume() {
     assert_eq!(world.settle().view, None);
     assert!(world.condition("Ready").starts_with("False SecretOutdated"));
     assert_eq!(world.written, [""; 0]);
+
+    // The volumes remember the serial number when the status is lost.
+    let volumes = world.objects.volumes.clone();
+    world.recreate(json!({"members": 3}));
+    world.settle_with_obstacles();
+    assert!(world.condition("Ready").starts_with("False SecretOutdated"));
+    assert_eq!(world.objects.volumes, volumes);
 }
 
 #[test]

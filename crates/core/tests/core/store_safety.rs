@@ -187,3 +187,69 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
     scene.settle();
     scene.assert("Protected", "False StoreFailed");
 }
+
+#[test]
+fn backups_of_an_earlier_namespace_protect_only_with_consent() {
+    let mut scene = protected();
+    let status = scene.backups[0].status.as_mut().unwrap();
+    assert_eq!(
+        status.namespace_uid.replace("earlier".into()).unwrap(),
+        "namespace-1"
+    );
+    scene.settle();
+    scene.assert("Protected", "False NoBackupYet");
+    scene.stores[0].spec.copies = read(json!([{"from": "default", "to": "default"}]));
+    scene.settle();
+    scene.assert("Protected", "True");
+    scene.pass(24 * 60);
+    assert!(matches!(scene.task(), Some(Task::Backup(_, it)) if it.inherits_backups));
+}
+
+#[test]
+fn a_backup_is_taken_before_the_log_outgrows_a_restore() {
+    let mut scene = protected();
+    let newest = scene.now.as_second();
+    for (mebibytes, is_due, condition) in [
+        (400, false, "True"),
+        (500, true, "True"),
+        (1000, true, "False NotRestorable"),
+    ] {
+        scene.archive = read(json!({"newestBackup": newest, "logBytes": mebibytes << 20}));
+        scene.pass(3);
+        assert_eq!(scene.task().is_some(), is_due);
+        scene.assert("Protected", condition);
+    }
+    scene.complete("b", &["a", "b"]);
+    scene.pass(3);
+    scene.assert("Protected", "True");
+    assert_eq!(scene.task(), None);
+}
+
+#[test]
+fn a_backup_that_the_store_has_lost_is_replaced() {
+    let mut scene = protected();
+    for condition in ["True", "False ArchiveDamaged"] {
+        scene.archive = read(json!({"checkedAt": scene.now.as_second()}));
+        scene.pass(3);
+        scene.assert("Protected", condition);
+    }
+    scene.complete("b", &["b"]);
+    scene.assert("Protected", "True");
+}
+
+#[test]
+fn an_archiver_is_not_replaced_while_members_shut_down() {
+    for (is_stopped, grace, stays) in [(true, 30, true), (true, -1, false), (false, 30, false)] {
+        let mut scene = protected();
+        scene.world.database.spec.stopped = is_stopped;
+        let end = scene.now + SignedDuration::from_secs(grace);
+        scene.world.objects.pods[0].metadata.deletion_timestamp = Some(end.into());
+        let databases = [scene.world.database.clone().into()];
+        let mut wanted = archiver::wanted(&databases, scene.offers(), &scene.snapshot().operator);
+        let metadata = json!({"name": wanted[0].name, "labels": {labels::JOB: "archive-earlier"}});
+        let pods =
+            [read::<Pod>(json!({"metadata": metadata, "status": {"phase": "Running"}})).into()];
+        archiver::defer_replacement(&mut wanted, &pods, &scene.world.objects.pods, scene.now);
+        assert_eq!(archiver::acts(wanted, &pods).is_empty(), stays);
+    }
+}

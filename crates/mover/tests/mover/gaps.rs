@@ -136,3 +136,68 @@ fn the_segment_that_a_shutdown_writes_is_restored() {
         "10-F"
     );
 }
+
+#[test]
+fn numbers_carry_at_the_rollover_that_the_backup_reports() {
+    let (world, _) = archived(&[]);
+    world.members[0].held().rollover = Some(4);
+    write(&world, "11-3");
+    world.back_up("second", 5).unwrap();
+    for name in ["12-0", "12-1", "12-2"] {
+        write(&world, name);
+    }
+    round(&world, None).unwrap();
+    world.restore(json!({})).unwrap();
+    write(&world, "13-0");
+    round(&world, None).unwrap();
+    assert!(world.refusal(json!({})).contains("12-3 is missing"));
+}
+
+#[test]
+fn an_archiver_that_starts_during_a_shutdown_marks_the_last_segment() {
+    let (world, _) = archived(&[]);
+    world.members[1].held().leads = false;
+    write(&world, "10-F");
+    let mut cluster = world.cluster();
+    cluster.is_stopping = true;
+    drop(archive::keep(&cluster, &world));
+    let (end, _) = world.restore(json!({})).unwrap().pop().unwrap();
+    assert_eq!(end["segment"], "10-F");
+}
+
+#[test]
+fn the_log_counts_towards_the_size_of_a_restore_without_its_padding() {
+    let (world, before) = archived(&[]);
+    let content = [vec![1; 16 << 20], vec![0; 2 << 20]].concat();
+    world.members[1].held().spool.insert("10-F".into(), content);
+    write(&world, "11-0");
+    round(&world, None).unwrap();
+    let why = world.refusal(json!({"maxBytes": 1000}));
+    assert!(why.contains("has 17 MiB with its log"), "{why}");
+    world
+        .restore(json!({"maxBytes": 1000, "time": before}))
+        .unwrap();
+    let site = world.site(&world.cluster()).unwrap();
+    let report = Audit::new(&site).unwrap().check(&site, world.now());
+    assert_eq!(report.unwrap().log_bytes, 16 << 20);
+}
+
+#[test]
+fn the_audit_reports_that_no_backup_is_left() {
+    let (world, _) = archived(&[]);
+    let site = world.site(&world.cluster()).unwrap();
+    let mut audit = Audit::new(&site).unwrap();
+    assert!(
+        audit
+            .check(&site, world.now())
+            .unwrap()
+            .newest_backup
+            .is_some()
+    );
+    for directory in ["snapshots", "spare/snapshots"] {
+        delete(&world.store, &files(&world, directory)[0]);
+    }
+    let report = audit.check(&site, world.now()).unwrap();
+    assert_eq!(report.newest_backup, None);
+    assert_eq!(report.checked_at, Some(world.now().as_second()));
+}

@@ -8,7 +8,7 @@ use backlot_mover::store::Quota;
 use serde_json::json;
 
 use crate::damage::files;
-use crate::logs::{led, round, write};
+use crate::logs::{led, log, round, write};
 use crate::world::{Fault, World, noise};
 
 #[test]
@@ -115,4 +115,23 @@ fn a_quota_limits_backups_and_logs_of_one_namespace() {
         .insert("01".into(), noise(4, 40_000));
     assert!(format!("{:#}", round(&world, None).unwrap_err()).contains("quota is exhausted"));
     assert_eq!(world.members[1].held().spool.len(), 1);
+}
+
+#[test]
+fn backups_from_before_an_adoption_expire_with_consent() {
+    let mut world = led();
+    for (name, owner, inherits, warns) in [
+        ("01", "first", false, false),
+        ("02", "second", false, true),
+        ("03", "second", true, false),
+        ("04", "second", true, false),
+    ] {
+        world.options = json!({"namespaceUid": owner, "inheritsBackups": inherits});
+        write(&world, name);
+        round(&world, None).unwrap();
+        let outcome = format!("{:?}", world.order(name, 1));
+        assert_eq!(outcome.contains("spec.copies"), warns, "{outcome}");
+        world.pause(Duration::from_hours(48));
+    }
+    assert!(!log(&world).segments("").unwrap().contains_key("01"));
 }

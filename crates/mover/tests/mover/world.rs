@@ -49,6 +49,7 @@ pub struct Held {
     pub is_away: bool,
     /// The last segment that was ended.
     pub last: Option<String>,
+    pub rollover: Option<u64>,
     pub spool: BTreeMap<String, Vec<u8>>,
     pub confirmed: Option<i64>,
     /// Whole parts of a restore, with their parameters.
@@ -115,7 +116,8 @@ impl Member for Fake {
         let mut data = held.data[edge(share)..edge(share + 1)].to_vec();
         let (length, how) = held.breaks.unzip();
         data.truncate(length.unwrap_or(usize::MAX));
-        let output = json!({"logFrom": held.last, "share": share});
+        let output =
+            json!({"logFrom": held.last, "share": share, "segmentRollover": held.rollover});
         Ok(Box::new(Given(Cursor::new(data), how, output)))
     }
 
