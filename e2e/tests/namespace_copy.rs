@@ -1,4 +1,4 @@
-//! A namespace that is restored under another name does not affect the original. No NetworkPolicy is copied.
+//! A namespace that is restored under another name does not affect the original. No network policy is copied.
 
 use std::time::Duration;
 

@@ -48,7 +48,8 @@ def digest():
     topics = consumer.list_topics(timeout=60).topics
     hashes = {
         (name, index): hashlib.sha256()
-        for name, topic in topics.items() if not name.startswith("__")
+        for name, topic in topics.items()
+        if not name.startswith("__")
         for index in topic.partitions
     }
     consumer.assign([TopicPartition(*partition, 0) for partition in hashes])

@@ -28,6 +28,15 @@ def write(client, number):
         raise TimeoutError(f"{replicas} of {needed} replicas confirmed the write")
 
 
+def stream_content(client, key):
+    """A stream's DUMP includes when each consumer was last seen, which differs between members."""
+    groups = [
+        (group["name"], group["last-delivered-id"], client.xpending(key, group["name"]))
+        for group in client.xinfo_groups(key)
+    ]
+    return client.xrange(key), groups
+
+
 def digest():
     """The workloads use only types whose DUMP does not depend on a hash seed."""
     client, hashes = connect(), {}
@@ -36,6 +45,8 @@ def digest():
     for key in keys:
         pipeline.dump(key)
     for key, value in zip(keys, pipeline.execute()):
+        if key == b"jobs":
+            value = repr(stream_content(client, key)).encode()
         hashes.setdefault(key.split(b":")[0].decode(), hashlib.sha256()).update(key + value)
     return [(prefix, value.hexdigest()) for prefix, value in hashes.items()]
 
