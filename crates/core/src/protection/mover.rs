@@ -47,7 +47,6 @@ impl Mover {
 
 /// What runs in a mover's pod.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are tasks")]
 pub enum Work {
     /// The mover.
     Task(Task),
