@@ -89,6 +89,7 @@ steps:
   writeGap: handover
 stops: null
 pointOfNoReturn: 'when the first member runs 1.1.0: files are converted'
+warnings: []
 approval: 0123456789ab
 windowOpens: null
 kept: []

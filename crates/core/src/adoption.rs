@@ -23,7 +23,7 @@ use crate::plan::{Plan, Target, Write};
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::{Snapshot, annotation, belongs_to, label};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, names, origin, pods, revision};
+use crate::{names, origin, pods, revision, staging};
 
 /// Which cluster a Database is.
 #[derive(Clone)]
@@ -58,8 +58,8 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     };
     let claims = snapshot.objects.claims.iter();
     let mut own = claims.filter(|claim| label(*claim, labels::DATABASE) == Some(&name));
-    if let Some(claim) =
-        own.find(|claim| !belongs_to(*claim, &cluster_uid) && !aside::has(snapshot, *claim))
+    if let Some(claim) = own
+        .find(|claim| !belongs_to(*claim, &cluster_uid) && !staging::is_set_aside(snapshot, *claim))
     {
         let claim = claim.name_any();
         return Err(refuse(

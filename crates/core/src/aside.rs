@@ -12,21 +12,12 @@ use serde_json::json;
 use crate::build::Kind;
 use crate::cluster::comes_up;
 use crate::conditions::Conditions as _;
-use crate::origin::{RESTORING, pending_switch};
+use crate::origin::{PROTECTED, RESTORING, pending_switch};
 use crate::plan::{Plan, Succession, Target, Write};
-use crate::protection::PROTECTED;
 use crate::reason::{Activity, paused, stuck, working};
-use crate::snapshot::{Counterpart, Snapshot, annotation, belongs_to, label};
-use crate::{deletion, final_archive, names, pods, staging, stopping, validate};
-
-/// Whether an object is of a cluster that was set aside.
-pub(crate) fn has<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
-    let objects = &snapshot.objects;
-    let secret = objects.secret.as_ref().or(objects.deleted_secret.as_ref());
-    let all = secret.and_then(|secret| annotation(secret, labels::SET_ASIDE));
-    let own = label(object, labels::CLUSTER_UID);
-    all.is_some_and(|all| all.split(',').any(|uid| Some(uid) == own))
-}
+use crate::snapshot::{Counterpart, Snapshot, belongs_to};
+use crate::stopping::final_archive;
+use crate::{deletion, names, pods, staging, stopping, validate};
 
 /// Whether a staged cluster is verified, stopped and intact.
 pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {

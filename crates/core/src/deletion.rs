@@ -14,7 +14,8 @@ use crate::build::Kind;
 use crate::plan::{Plan, Target, Write};
 use crate::reason::{counted, working};
 use crate::snapshot::{Snapshot, belongs_to};
-use crate::{final_archive, pods, validate, volumes};
+use crate::stopping::final_archive;
+use crate::{pods, validate, volumes};
 
 /// Plans one reconcile for a Database that is being deleted.
 pub(crate) fn plan(snapshot: &Snapshot) -> Plan {

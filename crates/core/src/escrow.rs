@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::snapshot::{Snapshot, annotation, belongs_to, entry, label};
+use crate::snapshot::{Snapshot, annotation, belongs_to, entry};
 use crate::{build, credentials, founding_record, gates, names, staging};
 
 /// Name of the only reader, directory and file of the sealed content.
@@ -53,17 +53,6 @@ fn derive_key(secret: &Secret, prefix: &str) -> Option<String> {
     let ca_key = entry(secret, &format!("{prefix}ca.key"))?;
     let hash = Sha256::new_with_prefix("backlot recovery key").chain_update(ca_key);
     Some(format!("{:x}", hash.finalize()))
-}
-
-/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the status.
-pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
-    let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
-    let volumes = snapshot.objects.volumes.values();
-    volumes
-        .filter(|it| belongs_to(*it, cluster_uid))
-        .filter_map(|it| annotation(it, labels::ESCROW_SERIAL)?.parse::<u64>().ok())
-        .filter(|serial| *serial > 0)
-        .max()
 }
 
 /// The annotations that bring a volume's copy up to date; `None` if it is, or if the Secret must not be copied.

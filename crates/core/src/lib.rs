@@ -47,7 +47,6 @@ pub mod credentials;
 mod deletion;
 mod door;
 mod exposure;
-mod final_archive;
 mod founding_record;
 mod gates;
 mod groups;

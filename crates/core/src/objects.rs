@@ -23,7 +23,7 @@ use crate::plan::{Event, Plan, Target, Write};
 use crate::reason::{Activity, stuck, working};
 use crate::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::wanted::{Wanted, WantedComponent};
-use crate::{aside, exposure, member_defaults, names, origin, pods, staging, volumes};
+use crate::{exposure, member_defaults, names, origin, pods, staging, volumes};
 
 /// The cluster's Secret: made once, completed for new members, put back as it was when somebody
 /// deletes it, never made anew over live data.
@@ -473,8 +473,9 @@ pub(crate) fn strays(snapshot: &Snapshot, wanted: &Wanted, next: &[GroupStatus],
         members.any(|member| member.name == name)
     };
     let pods = snapshot.objects.pods.iter();
-    let ours =
-        pods.filter(|pod| belongs_to(*pod, &wanted.cluster_uid) || aside::has(snapshot, *pod));
+    let ours = pods.filter(|pod| {
+        belongs_to(*pod, &wanted.cluster_uid) || staging::is_set_aside(snapshot, *pod)
+    });
     for pod in ours.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         if !is_known(&pod.name_any()) {
             plan.writes.push(Write::Delete {

@@ -1,6 +1,7 @@
 //! What a cluster begins with, and what follows for its clients while that is under way.
 
 use backlot_api::Database;
+use backlot_api::protection::BackupSettings;
 use backlot_api::protection::{InPlace, RestoreFrom};
 use backlot_standard::manifest::Manifest;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -8,6 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::reason::{Activity, stuck, working};
 
+/// Condition of a Database: its backups are as its settings want them.
+pub const PROTECTED: &str = "Protected";
 /// Condition of a Database: it began with a backup, and that was found sound.
 pub const RESTORED: &str = "Restored";
 /// Its reason meanwhile.
@@ -115,4 +118,30 @@ pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
             format!("{founder} is given a backup of {}", from.database),
         ),
     })
+}
+
+/// Whether the log of a Database is to be archived, if its type can.
+pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
+    let inherited = || {
+        database
+            .status
+            .as_ref()?
+            .backup
+            .as_ref()?
+            .inherited
+            .as_ref()
+    };
+    let settings = database.spec.backup.as_ref().or_else(inherited);
+    // The log of a mask has what it removes.
+    let is_unmasked = unfinished(database).is_some_and(|from| from.mask_image.is_some());
+    settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))
+}
+
+/// Whether its log is another Database's. Segments of that may have names which its own archive has already.
+pub(crate) fn is_copy(database: &Database) -> bool {
+    database
+        .status
+        .as_ref()
+        .and_then(|it| it.link.as_ref())
+        .is_some_and(|it| it.copy)
 }

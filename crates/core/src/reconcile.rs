@@ -175,7 +175,7 @@ fn changed_durability(snapshot: &Snapshot, wanted: &Wanted) -> Option<Event> {
 fn keep_finalizer(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
     let is_due = wanted.deletion_policy == DeletionPolicy::Delete
-        || crate::final_archive::applies(&snapshot.database, &wanted.manifest);
+        || stopping::final_archive::applies(&snapshot.database, &wanted.manifest);
     if is_due && !finalizers.iter().any(|known| known == labels::FINALIZER) {
         let own = finalizers.iter().map(String::as_str);
         let all: Vec<_> = own.chain([labels::FINALIZER]).collect();

@@ -83,3 +83,12 @@ pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
         .map(|(key, value)| (key.clone(), value.0.clone()))
         .collect()
 }
+
+/// Whether an object is of a cluster that was set aside.
+pub(crate) fn is_set_aside<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
+    let objects = &snapshot.objects;
+    let secret = objects.secret.as_ref().or(objects.deleted_secret.as_ref());
+    let all = secret.and_then(|secret| annotation(secret, labels::SET_ASIDE));
+    let own = label(object, labels::CLUSTER_UID);
+    all.is_some_and(|all| all.split(',').any(|uid| Some(uid) == own))
+}

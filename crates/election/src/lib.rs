@@ -46,3 +46,6 @@ pub type Millis = u64;
 
 /// Number of an election, from 1. An epoch has at most one leader.
 pub type Epoch = u64;
+
+/// By how much epochs rise when a lost majority is given up.
+const RECOVERY: Epoch = 1 << 20;

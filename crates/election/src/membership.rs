@@ -9,10 +9,7 @@ use std::cmp::Reverse;
 
 use crate::participant::{Effects, Participant, Promised, Role};
 use crate::register::Rule;
-use crate::{Durability, Epoch, MemberId, Millis, Voters};
-
-/// By how much epochs rise when a lost majority is given up.
-pub(crate) const RECOVERY: Epoch = 1 << 20;
+use crate::{Durability, MemberId, Millis, RECOVERY, Voters};
 
 impl Participant {
     /// Goes the next step towards the wanted rule; called while the present value is settled.

@@ -6,10 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::candidacy::Candidacy;
 use crate::leadership::Leadership;
-use crate::membership::RECOVERY;
 use crate::{
     Acks, Chain, Durability, Engine, Epoch, Heartbeat, MemberId, Message, Millis, Order, Position,
-    Register, View, Voters,
+    RECOVERY, Register, View, Voters,
 };
 
 /// What a member must not forget: on the data volume, written before anybody is told of it.

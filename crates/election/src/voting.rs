@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::membership::RECOVERY;
 use crate::participant::{Effects, Lease, Participant, Promised, Role};
 use crate::{
     Chain, Claim, Epoch, Heartbeat, HeartbeatAck, MemberId, Message, Millis, Order, Position,
-    Promise, Register, Replica, Stored, Version, Voters,
+    Promise, RECOVERY, Register, Replica, Stored, Version, Voters,
 };
 
 impl Participant {

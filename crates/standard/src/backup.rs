@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::result::Exit;
 use crate::segment_names::SegmentNames;
+pub use crate::segment_names::is_segment_name;
 
 /// Paths of the verbs that a mover calls begin so; the verb's name follows.
 pub const DATA_PATH: &str = "/v1/data/";
@@ -217,10 +218,4 @@ pub enum LogState {
     Current,
     /// Up to these Unix seconds.
     Behind(i64),
-}
-
-/// Whether a segment of a log may be named so: 1 to 128 of `A-Z a-z 0-9 . _ -`, no dot first.
-pub fn is_segment_name(name: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_plain)
 }

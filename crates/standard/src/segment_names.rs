@@ -3,8 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::is_segment_name;
-
 const NUMBER: char = '#';
 const TIMELINE: char = '@';
 
@@ -86,4 +84,10 @@ fn fill(pattern: &str, mut timeline: u64, mut number: u64) -> String {
         *value /= 16;
     }
     name.into_iter().collect()
+}
+
+/// Whether a segment of a log may be named so: 1 to 128 of `A-Z a-z 0-9 . _ -`, no dot first.
+pub fn is_segment_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_plain)
 }

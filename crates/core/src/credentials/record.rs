@@ -1,5 +1,6 @@
 //! What a rotation keeps in the cluster's Secret: how far it is, and the keys and passwords that come or go.
 
+use backlot_api::labels;
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::Manifest;
@@ -11,9 +12,8 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::build::password_key;
-use crate::escrow;
 use crate::plan::{Activity, stuck};
-use crate::snapshot::{Snapshot, entry};
+use crate::snapshot::{Snapshot, annotation, belongs_to, entry, label};
 
 /// Entry with whom operator and agents trust; the first of them signs.
 pub(super) const AUTHORITIES: &str = "ca.crt";
@@ -128,7 +128,7 @@ pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
         .status
         .as_ref()
         .and_then(|it| it.secret_serial);
-    seen.max(escrow::highest_serial(snapshot))
+    seen.max(highest_escrowed_serial(snapshot))
         .max(snapshot.objects.secret.as_deref().and_then(serial))
 }
 
@@ -161,4 +161,15 @@ pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String>
             .any(|it| it.name == *name && it.rotation.is_some())
     };
     record.names.into_iter().find(|name| !can(name))
+}
+
+/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the status.
+fn highest_escrowed_serial(snapshot: &Snapshot) -> Option<u64> {
+    let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
+    let volumes = snapshot.objects.volumes.values();
+    volumes
+        .filter(|it| belongs_to(*it, cluster_uid))
+        .filter_map(|it| annotation(it, labels::ESCROW_SERIAL)?.parse::<u64>().ok())
+        .filter(|serial| *serial > 0)
+        .max()
 }

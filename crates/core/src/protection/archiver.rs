@@ -13,15 +13,8 @@ use super::mover::{self, Mover, Work};
 use super::stores::Offers;
 use super::{Act, wants_archive};
 use crate::snapshot::{OperatorFacts, belongs_to};
-use crate::{names, pods, stopping};
-
-/// Whether a Database wants an archiver, if its type has a spool.
-pub fn is_served(database: &Database) -> bool {
-    let mut groups = database.status.iter().flat_map(|status| &status.groups);
-    wants_archive(database).is_some()
-        && groups.any(|it| it.founded)
-        && !stopping::is_stopped(database)
-}
+pub use crate::stopping::final_archive::is_served;
+use crate::{names, pods};
 
 /// The archivers of one namespace, for those of its Databases that are served.
 pub fn wanted(

@@ -11,6 +11,7 @@ pub mod probes;
 pub mod stores;
 
 mod in_place;
+mod log_status;
 mod masking;
 mod pod;
 mod preflight;
@@ -34,6 +35,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::conditions::NOT_FULLY_APPLIED;
+pub use crate::origin::{PROTECTED, wants_archive};
 use crate::reason::truncate;
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
@@ -44,9 +46,6 @@ use stores::Offers;
 pub use crate::origin::RESTORED;
 pub use pod::{listing_pod, mover_pod};
 pub use verifying::trial_name;
-
-/// Condition of a Database: its backups are as its settings want them.
-pub const PROTECTED: &str = "Protected";
 
 const MOST_ACTS: usize = 10;
 /// Pause while something goes on that nobody tells of.
@@ -233,32 +232,6 @@ fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
         };
         step.acts.insert(0, Act::Tell(Box::new(updated)));
     }
-}
-
-/// Whether the log of a Database is to be archived, if its type can.
-pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
-    let inherited = || {
-        database
-            .status
-            .as_ref()?
-            .backup
-            .as_ref()?
-            .inherited
-            .as_ref()
-    };
-    let settings = database.spec.backup.as_ref().or_else(inherited);
-    // The log of a mask has what it removes.
-    let is_unmasked = origin::unfinished(database).is_some_and(|from| from.mask_image.is_some());
-    settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))
-}
-
-/// Whether its log is another Database's. Segments of that may have names which its own archive has already.
-fn is_copy(database: &Database) -> bool {
-    database
-        .status
-        .as_ref()
-        .and_then(|it| it.link.as_ref())
-        .is_some_and(|it| it.copy)
 }
 
 impl<'a> Subject<'a> {

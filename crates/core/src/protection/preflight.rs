@@ -2,7 +2,7 @@
 
 use backlot_api::labels;
 
-use super::{Facts, Subject, taken, verdict};
+use super::{Facts, Subject, log_status, taken};
 use crate::quantity::show_bytes;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::{belongs_to, label};
@@ -62,7 +62,7 @@ fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> 
         .into_iter()
         .rev()
         .find_map(|it| taken(it))?;
-    let report = verdict::archive_report(subject)
+    let report = log_status::archive_report(subject)
         .filter(|it| it.newest_backup == Some(newest.finished.0.as_second()));
     Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
 }

@@ -5,6 +5,7 @@ use backlot_api::{Backup, BackupSpec, Shared, labels};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
+use super::log_status::lacks_base;
 use super::taking::method;
 use super::{Act, Facts, SOON, Step, Subject, conditions_of, find, is_open, made, since, taken};
 use crate::calendar;
@@ -113,7 +114,7 @@ pub(super) fn order(
 
 /// Whether a new backup should replace a damaged one, or start the log again after a gap.
 fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
-    let problem = super::verdict::archive_problem(facts, subject);
+    let problem = super::log_status::archive_problem(facts, subject);
     problem.is_some_and(|it| it.backup_finished <= facts.now.as_second() - REPAIR_PAUSE)
 }
 
@@ -126,38 +127,5 @@ pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
         own.iter()
             .filter_map(|it| taken(it))
             .all(|it| it.started < *at)
-    })
-}
-
-/// Whether all members spool, and no backup is known from which their log goes on without a gap.
-pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
-    let starts: Option<Vec<_>> = subject
-        .members()
-        .map(|member| Some(member?.log?.since))
-        .collect();
-    let mut starts = starts.filter(|_| subject.archives()).unwrap_or_default();
-    starts.retain(|start| *start <= facts.now.as_second());
-    let Some((first, last)) = starts.iter().min().zip(starts.iter().max()) else {
-        return false;
-    };
-    let own = subject.own(facts);
-    // While the settings named another store, the log went there.
-    let elsewhere = facts
-        .backups
-        .iter()
-        .filter(|it| !own.contains(it) && !is_open(it));
-    let moved = elsewhere
-        .filter(|it| label(*it, labels::SCHEDULED).is_some())
-        .map(|it| made(it))
-        .max();
-    let later = own.iter().filter(|backup| moved <= Some(made(backup)));
-    !later.filter_map(|backup| taken(backup)).any(|taken| {
-        // After the last start another backup would be no better.
-        taken.started.0.as_second()
-            >= *(if taken.log_from.is_some() {
-                first
-            } else {
-                last
-            })
     })
 }

@@ -3,22 +3,21 @@
 
 use backlot_api::protection::BackupSettings;
 use backlot_api::{DatabaseStatus, labels};
-use backlot_standard::backup::{ArchiveProblem, ArchiveReport, LogState};
+use backlot_standard::backup::LogState;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use super::log_status::{archive_problem, lacks_base, log, log_start, time};
 use super::verifying::{self, VERIFIED};
 use super::{
     Facts, PROTECTED, Subject, conditions_of, find, made, preflight, schedule, since, snapshots,
     taken, taking,
 };
+use crate::names;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::label;
-use crate::{final_archive, names};
-
-/// Seconds by which the clocks of the operator and an archiver may differ.
-const CLOCK_SKEW: i64 = 60;
+use crate::stopping::final_archive;
 
 pub(super) fn tell(
     [facts, of_snapshots]: [&Facts<'_>; 2],
@@ -110,96 +109,6 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
     }
 }
 
-fn time(unix_seconds: i64) -> Option<Time> {
-    Timestamp::from_second(unix_seconds).ok().map(Time)
-}
-
-/// The archiver's latest report, preferably from the leader: every successful round reaches it.
-pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
-    let reporting = subject
-        .members()
-        .flatten()
-        .filter(|it| it.archive.is_some() && subject.archives());
-    reporting
-        .max_by_key(|it| super::leads(it))?
-        .archive
-        .as_ref()
-}
-
-/// When each backup with a log finished.
-fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
-    let backups = subject.own(facts).into_iter().filter_map(|it| taken(it));
-    backups
-        .filter(|it| it.log_from.is_some())
-        .map(|it| it.finished.clone())
-        .collect()
-}
-
-/// The earliest time from which the log is continuous.
-fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
-    let oldest = log_bases(facts, subject)
-        .into_iter()
-        .min()
-        .filter(|_| subject.archives());
-    let checked = archive_report(subject).and_then(|report| {
-        if report.problem.is_some() && archive_problem(facts, subject).is_none() {
-            // A backup has followed the gap, and the archiver has not seen it yet.
-            return log_bases(facts, subject).into_iter().max();
-        }
-        time(report.recoverable_from?)
-    });
-    oldest.max(checked)
-}
-
-/// Damage that the archiver found, unless a later backup has resolved it.
-pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option<ArchiveProblem> {
-    let newest = log_bases(facts, subject).into_iter().max();
-    let report = archive_report(subject)?;
-    let damage = report
-        .problem
-        .clone()
-        .filter(|it| newest <= time(it.backup_finished));
-    damage.or_else(|| missing_backup(facts, subject, report))
-}
-
-/// Reports the newest Backup with a log if the archiver did not find it after it was complete.
-fn missing_backup(
-    facts: &Facts<'_>,
-    subject: Subject<'_>,
-    report: &ArchiveReport,
-) -> Option<ArchiveProblem> {
-    let mut own = subject.own(facts).into_iter();
-    let backup = own.rfind(|it| taken(it).is_some_and(|it| it.log_from.is_some()))?;
-    let finished = taken(backup)?.finished.0.as_second();
-    let completed = find(conditions_of(backup), "Complete")?
-        .last_transition_time
-        .0;
-    let is_missing = report.newest_backup < Some(finished)
-        && completed.as_second() + CLOCK_SKEW < report.checked_at?;
-    is_missing.then(|| ArchiveProblem {
-        backup_finished: finished,
-        recoverable_to: None,
-        message: format!("backup {} is missing from the store", backup.name_any()),
-    })
-}
-
-/// How far the store has the log, by the middle one of the members' words: one may be new, or lie.
-pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
-    let mut states: Vec<_> = subject
-        .members()
-        .filter_map(|member| Some(member?.log?.state))
-        .collect();
-    states.sort_by_key(|state| match state {
-        LogState::New => i64::MIN,
-        LogState::Behind(until) => *until,
-        LogState::Current => i64::MAX,
-    });
-    states
-        .get(states.len() / 2)
-        .copied()
-        .filter(|_| subject.archives())
-}
-
 fn backups(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -269,7 +178,7 @@ fn archive(
     if !settings.policy.log_archive {
         return Ok("");
     }
-    if super::is_copy(subject.database()) {
+    if crate::origin::is_copy(subject.database()) {
         return Ok("; a mirror stores no log");
     }
     if !subject.archives() {
@@ -299,7 +208,7 @@ fn archive(
         .iter()
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
     match log(subject) {
-        Some(LogState::Current) if has_base && !schedule::lacks_base(facts, subject) => {
+        Some(LogState::Current) if has_base && !lacks_base(facts, subject) => {
             Ok("; the log is stored every minute")
         }
         Some(LogState::Current) => Err(refuse(

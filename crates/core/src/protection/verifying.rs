@@ -91,9 +91,9 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     }
     let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
     // Protected already reports a log that is not ready for replay.
-    let is_log_ready = super::verdict::log(subject) == Some(LogState::Current)
-        && super::verdict::archive_problem(facts, subject).is_none()
-        && !super::schedule::lacks_base(facts, subject);
+    let is_log_ready = super::log_status::log(subject) == Some(LogState::Current)
+        && super::log_status::archive_problem(facts, subject).is_none()
+        && !super::log_status::lacks_base(facts, subject);
     if has_log && !is_log_ready {
         return;
     }

@@ -215,7 +215,7 @@ fn stopped(
     ];
     let status = DatabaseStatus {
         summary: Some(format!("{reason}: {message}")),
-        stop: Some(crate::final_archive::status(snapshot)),
+        stop: Some(crate::stopping::final_archive::status(snapshot)),
         ..planned(snapshot, wanted, plan, unobserved(previous))
     };
     (status, verdicts)

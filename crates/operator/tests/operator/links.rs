@@ -217,7 +217,10 @@ impl Site {
         self.is_held = false;
         self.delete_half();
         self.until("released", |it| {
-            it.half().is_none() && it.world.condition(NAME, "Ready").0 == "True"
+            // Ready may date from before the release if the reconcile after it has failed.
+            it.half().is_none()
+                && it.role() == LinkRole::Unlinked
+                && it.world.condition(NAME, "Ready").0 == "True"
         })
         .await;
         assert_eq!(

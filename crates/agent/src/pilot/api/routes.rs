@@ -20,7 +20,7 @@ use crate::pilot::api::mover;
 use crate::pilot::api::request::body;
 use crate::pilot::api::respond::{Body, error, json, old_epoch, text};
 use crate::pilot::api::tls::{self, Peer};
-use crate::pilot::elections::peers::{self, Letter};
+use crate::pilot::peers::{self, Letter};
 use crate::pilot::state::State;
 use crate::pilot::tasks::{hangs, operations};
 use crate::pilot::view::{self, Held};

@@ -1,12 +1,11 @@
 //! Elections among the members of a group, where the view gives them a lease: the participant of
-//! `backlot_election` with a disk (`file`), a network (`peers`) and an engine (`orders`).
+//! `backlot_election` with a disk (`file`), a network (`pilot::peers`) and an engine (`orders`).
 //!
 //! Invariants: nothing is said before it is on disk; the keeper ends the engine when the lease does,
 //! whatever this process is doing then.
 
 pub mod file;
 pub mod orders;
-pub mod peers;
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -28,11 +27,11 @@ use tokio::sync::mpsc;
 use crate::clock::now_ms;
 use crate::log::{self, Level};
 use crate::pilot::marks::STARTED;
+use crate::pilot::peers::{Letter, Peers};
 use crate::pilot::tasks::driver::start_anew;
 use crate::pilot::{Pilot, disk};
 use crate::protocol::ToKeeper;
 use file::{StateError, StateFile};
-use peers::{Letter, Peers};
 
 /// Pause before a state that could not be read or written is tried again.
 const AGAIN: Duration = Duration::from_secs(10);

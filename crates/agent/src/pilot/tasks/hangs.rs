@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 
 use crate::log::{self, Level};
 use crate::pilot::Pilot;
-use crate::pilot::elections::peers;
+use crate::pilot::peers;
 use crate::pilot::state::Symptom;
 use crate::process;
 use crate::protocol::ToKeeper;

@@ -3,6 +3,8 @@
 //!
 //! Invariants: no record and no volume changes; a change that had begun goes on after the start, as after a power cut.
 
+pub(crate) mod final_archive;
+
 use backlot_api::Database;
 use backlot_api::database::GroupStatus;
 use backlot_api::labels::COMPONENT;
@@ -17,7 +19,7 @@ use crate::plan::{Plan, Target, Write};
 use crate::reason::{Activity, counted, paused, stuck, working};
 use crate::snapshot::{Snapshot, belongs_to, label};
 use crate::wanted::Wanted;
-use crate::{final_archive, pods, routes};
+use crate::{pods, routes};
 
 pub(crate) const STOPPING: &str = "Stopping";
 pub(crate) const STOPPED: &str = "Stopped";

@@ -9,8 +9,8 @@ use backlot_standard::manifest::Manifest;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
+use crate::origin::wants_archive;
 use crate::plan::{Event, Plan};
-use crate::protection::archiver;
 use crate::snapshot::Snapshot;
 
 pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
@@ -25,7 +25,7 @@ pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
         .backup
         .as_ref()
         .is_some_and(|it| it.spool.is_some())
-        && archiver::is_served(database)
+        && is_served(database)
 }
 
 /// The progress of a stop, for status.
@@ -70,4 +70,10 @@ fn is_draining(snapshot: &Snapshot) -> bool {
     let mut spooling = members.filter(|member| member.log.is_some()).peekable();
     spooling.peek().is_some()
         && spooling.all(|member| member.archive.as_ref().is_some_and(|it| it.draining))
+}
+
+/// Whether a Database wants an archiver, if its type has a spool.
+pub fn is_served(database: &Database) -> bool {
+    let mut groups = database.status.iter().flat_map(|status| &status.groups);
+    wants_archive(database).is_some() && groups.any(|it| it.founded) && !super::is_stopped(database)
 }
