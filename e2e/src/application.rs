@@ -74,8 +74,13 @@ impl<'a> Application<'a> {
 /// Waits until the running writer has a new acknowledgement.
 pub fn wait_for_write(database: &Database) -> Result<()> {
     let now = now_milliseconds()?;
+    // Polling inside the pod is much cheaper than starting kubectl each time.
+    let script = format!(
+        "until set -- $(tail -n 1 /tmp/written) && [ ${{1:-0}} -gt {now} ]; do sleep 0.2; done"
+    );
+    let pod = database.client_pod();
+    let command = ["exec", pod, "--", "timeout", "20", "sh", "-c", &script];
     wait_for("an acknowledged write", TIMEOUT, || {
-        let last = database.written()?.pop();
-        Ok(last.filter(|(time, _)| *time > now).map(drop))
+        database.kubectl.run(&command).map(|_| Some(()))
     })
 }

@@ -18,7 +18,8 @@ pub fn now_milliseconds() -> Result<u64> {
     Ok(now.as_millis().try_into()?)
 }
 
-fn condition(object: &Value, kind: &str) -> Option<(String, String, String)> {
+/// The `(status, reason, message)` of a condition that is about the object's current generation.
+pub fn condition(object: &Value, kind: &str) -> Option<(String, String, String)> {
     let generation = &object["metadata"]["generation"];
     let conditions = object["status"]["conditions"]
         .as_array()

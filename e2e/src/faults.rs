@@ -115,7 +115,11 @@ pub fn with_frozen_volume(
 pub fn fill(database: &Database, member: &str) -> Result<String> {
     let path = volume_path(database, member)?;
     let shell = |script: &str| shell(database, member, script);
-    shell(&format!("cat /dev/zero >{path}/ballast 2>/dev/null; true"))?;
+    // Most space is only allocated: dirty pages count against the member's memory limit.
+    shell(&format!(
+        "cd {path}; set -- $(df -Pk . | tail -n 1); fallocate -l $(($4 - 16384))K ballast
+        cat /dev/zero >>ballast 2>/dev/null; true"
+    ))?;
     let free = shell(&format!("df -Pk {path} | awk 'END {{ print $4 }}'"))?;
     let free: u64 = free.trim().parse()?;
     ensure!(free < 4096, "the volume has {free} KiB left");

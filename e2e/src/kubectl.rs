@@ -1,7 +1,7 @@
 //! kubectl on the cluster under test.
 
 use std::ffi::OsString;
-use std::io::Write as _;
+use std::io::{BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -138,20 +138,50 @@ impl Kubectl {
         })
     }
 
+    /// Watches an object until `check` succeeds, which costs less than polling it.
+    ///
+    /// # Errors
+    /// After `limit`, with the last error of `check`.
+    pub fn watch_until<T>(
+        &self,
+        object: &str,
+        limit: Duration,
+        check: impl Fn(&Value) -> Result<T>,
+    ) -> Result<T> {
+        wait_for(object, limit, || {
+            let mut watch = self
+                .command(&["get", object, "--watch", "-ojson", "--request-timeout=20s"])
+                .stdout(Stdio::piped())
+                .stderr(Stdio::null())
+                .spawn()?;
+            let output = BufReader::new(watch.stdout.take().context("no output")?);
+            let versions = serde_json::Deserializer::from_reader(output).into_iter();
+            let mut outcome = Err(anyhow!("it cannot be read"));
+            for version in versions.map_while(Result::ok) {
+                outcome = check(&version);
+                if outcome.is_ok() {
+                    break;
+                }
+            }
+            watch.kill()?;
+            watch.wait()?;
+            outcome.map(Some)
+        })
+    }
+
     /// Waits until an Operation or a Backup is `Complete`. Fails at once if it is `Failed`.
     pub fn wait_complete(&self, kind: &str, name: &str, limit: Duration) -> Result<()> {
-        wait_for(&format!("{kind} {name}"), limit, || {
-            let object = self.get(kind, name)?.context("it is gone")?;
+        self.watch_until(&format!("{kind}/{name}"), limit, |object| {
             let conditions = &object["status"]["conditions"];
             let is = |kind: &str| {
                 let mut all = conditions.as_array().into_iter().flatten();
                 all.any(|condition| condition["type"] == kind && condition["status"] == "True")
             };
             if is("Failed") {
-                return Ok(Some(Err(anyhow!("{kind} {name} failed: {conditions}"))));
+                return Ok(Err(anyhow!("{kind} {name} failed: {conditions}")));
             }
             ensure!(is("Complete"), "{}", conditions[0]["message"]);
-            Ok(Some(Ok(())))
+            Ok(Ok(()))
         })?
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::application::wait_for_write;
 use backlot_e2e::cluster::{Scene, xtask};
-use backlot_e2e::database::{Database, now_milliseconds};
+use backlot_e2e::database::{Database, condition, now_milliseconds};
 use backlot_e2e::faults;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
@@ -226,8 +226,7 @@ pub const RECOVERY_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// Waits until every member is ready and no change is pending. A workload may leave it Degraded.
 pub fn wait_until_settled(database: &Database) -> Result<()> {
-    wait_for("every member ready", RECOVERY_TIMEOUT, || {
-        let object = database.get()?;
+    watch(database, |object| {
         let (status, members) = (&object["status"], &object["spec"]["members"]);
         let is_true = |kind: &str| {
             let mut conditions = status["conditions"].as_array().into_iter().flatten();
@@ -238,9 +237,28 @@ pub fn wait_until_settled(database: &Database) -> Result<()> {
             && is_true("Ready")
             && !is_true("Reconciling")
             && !is_true("Stalled");
-        ensure!(is_settled, "{}", status["summary"]);
-        Ok(Some(()))
+        ensure!(is_settled, "not settled: {}", status["summary"]);
+        Ok(())
     })
+}
+
+/// Waits until a condition has the expected status.
+pub fn wait_for_condition(database: &Database, kind: &str, expected: &str) -> Result<()> {
+    watch(database, |object| {
+        let found = condition(object, kind);
+        ensure!(
+            found.as_ref().is_some_and(|it| it.0 == expected),
+            "{kind} is {found:?}"
+        );
+        Ok(())
+    })
+}
+
+fn watch(database: &Database, check: impl Fn(&Value) -> Result<()>) -> Result<()> {
+    let object = format!("database/{}", database.name);
+    database
+        .kubectl
+        .watch_until(&object, RECOVERY_TIMEOUT, check)
 }
 
 fn fill_volume(target: &Target<'_>) -> Result<()> {

@@ -2,6 +2,7 @@
 //!
 //! See `docs/soak.md`.
 
+mod restore;
 mod status;
 mod subject;
 
@@ -18,6 +19,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::disruption::{self, Disruption};
 use crate::install::{self, kubectl, local_cluster};
+use crate::parallel;
+use restore::RestoreCheck;
 use subject::Subject;
 
 /// Arguments of `soak`.
@@ -67,6 +70,11 @@ impl Event {
             Self::PowerLoss => "power-loss",
             Self::InPlaceRestore => "in-place-restore",
         }
+    }
+
+    /// Whether it also hits other databases on the cluster.
+    fn affects_nodes(self) -> bool {
+        matches!(self, Self::PowerLoss) || self.name().starts_with("node-")
     }
 }
 
@@ -150,40 +158,116 @@ fn run_workload(
             is_upgraded,
         )
     };
-    let (mut healthy, mut failed) = (None, 0);
-    for (event, delay) in events {
-        let mut subject = healthy.take().map_or_else(create, Ok)?;
-        let name = format!("{} {workload} {}", profile.class, event.name());
-        let started = Instant::now();
-        let outcome = subject.test(*event, *delay);
-        let seconds = started.elapsed().as_secs();
-        match outcome {
-            Ok(gap) => {
-                println!(
-                    "passed {seconds:>4} s  longest write gap {:>5.1} s  {name}",
-                    gap.as_secs_f32()
-                );
-                healthy = Some(subject);
-            }
-            Err(error) => {
-                let log = format!("target/logs/soak-{}.log", name.replace(' ', "-"));
-                fs::create_dir_all(checkout().join("target/logs"))?;
-                fs::write(
-                    checkout().join(&log),
-                    format!("{error:#}\n{}", subject.diagnostics()),
-                )?;
-                println!(
-                    "FAILED {seconds:>4} s  {name}: {} ({log})",
-                    error.root_cause()
-                );
-                ensure!(!arguments.fail_fast, "{name} failed; its database was kept");
-                failed += 1;
-                subject.remove()?;
+    let (mut events, mut failed) = (events.iter().copied(), 0);
+    while events.len() > 0 {
+        let run = Run {
+            subject: create()?,
+            prefix: format!("{} {workload}", profile.class),
+        };
+        failed += run.until_failure(&mut events)?;
+        ensure!(
+            failed == 0 || !arguments.fail_fast,
+            "a combination failed; its database was kept"
+        );
+        run.subject.remove()?;
+    }
+    Ok(failed)
+}
+
+/// The combinations that run on one database.
+struct Run {
+    subject: Subject,
+    /// Engine and workload.
+    prefix: String,
+}
+
+/// A combination that passes if its backup can be restored.
+struct Pending {
+    event: Event,
+    duration: Duration,
+    write_gap: Duration,
+    restore: RestoreCheck,
+}
+
+impl Run {
+    /// Most restores that run at the same time.
+    const PARALLEL_RESTORES: usize = 2;
+
+    /// Takes events until one fails. Restores run beside later events. Returns the number of failures.
+    fn until_failure(&self, events: impl Iterator<Item = (Event, Duration)>) -> Result<usize> {
+        let (mut pending, mut failed) = (Vec::new(), 0);
+        for (event, delay) in events {
+            let is_due = |it: &mut Pending| it.restore.is_due() && !event.affects_nodes();
+            let due: Vec<_> = pending
+                .extract_if(.., is_due)
+                .take(Self::PARALLEL_RESTORES)
+                .collect();
+            failed += std::thread::scope(|scope| {
+                let restores = scope.spawn(|| self.finish(&due));
+                let tested = self.test(event, delay)?;
+                let failed = usize::from(tested.is_none());
+                pending.extend(tested);
+                anyhow::Ok(failed + parallel::join(restores)?)
+            })?;
+            if failed > 0 {
+                break;
             }
         }
+        for batch in pending.chunks(Self::PARALLEL_RESTORES) {
+            failed += self.finish(batch)?;
+        }
+        Ok(failed)
     }
-    healthy.map_or(Ok(()), Subject::remove)?;
-    Ok(failed)
+
+    /// Returns `None` after it has reported a failure.
+    fn test(&self, event: Event, delay: Duration) -> Result<Option<Pending>> {
+        let started = Instant::now();
+        eprintln!(
+            "{:.0} starting {} {}",
+            jiff::Timestamp::now(),
+            self.prefix,
+            event.name()
+        );
+        match self.subject.test(event, delay) {
+            Ok((write_gap, restore)) => Ok(Some(Pending {
+                event,
+                duration: started.elapsed(),
+                write_gap,
+                restore,
+            })),
+            Err(error) => self.report_failure(event, &error).map(|()| None),
+        }
+    }
+
+    /// Runs the restores and reports their combinations. Returns the number of failures.
+    fn finish(&self, batch: &[Pending]) -> Result<usize> {
+        let failures = parallel::map(batch, |it: &Pending| {
+            if let Err(error) = self.subject.check_restore(&it.restore) {
+                return self.report_failure(it.event, &error).map(|()| 1);
+            }
+            println!(
+                "passed {:>4} s  longest write gap {:>5.1} s  {} {}",
+                it.duration.as_secs(),
+                it.write_gap.as_secs_f32(),
+                self.prefix,
+                it.event.name()
+            );
+            Ok(0)
+        })?;
+        Ok(failures.into_iter().sum())
+    }
+
+    fn report_failure(&self, event: Event, error: &anyhow::Error) -> Result<()> {
+        let name = format!("{} {}", self.prefix, event.name());
+        let log = format!("target/logs/soak-{}.log", name.replace(' ', "-"));
+        fs::create_dir_all(checkout().join("target/logs"))?;
+        fs::write(
+            checkout().join(&log),
+            format!("{error:#}\n{}", self.subject.diagnostics()),
+        )?;
+        println!("FAILED {name}: {} ({log})", error.root_cause());
+        Ok(())
+    }
 }
 
 #[cfg(test)]

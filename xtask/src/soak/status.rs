@@ -7,14 +7,14 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use backlot_e2e::database::{Database, now_milliseconds};
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
 /// How long status may lag, in milliseconds: 30 s to detect a hang, one poll, and the status update.
 const MAX_LAG: u64 = 45_000;
 /// The database counts as writable if a write was acknowledged within this many milliseconds.
 const NEARBY: u64 = 2_000;
 
-/// Unix time in milliseconds, and whether `Available` was true.
-pub type Sample = (u64, bool);
+/// Unix time in milliseconds, and whether `Available` was true. `None`: it was missing or outdated.
+pub type Sample = (u64, Option<bool>);
 
 /// Samples the condition while `work` runs.
 pub fn sample_during(
@@ -26,9 +26,8 @@ pub fn sample_during(
         let sampler = scope.spawn(move || {
             let mut samples = vec![];
             while finished.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Ok(Some((status, ..))) = database.condition("Available") {
-                    samples.push((now_milliseconds()?, status == "True"));
-                }
+                let condition = database.condition("Available").ok().flatten();
+                samples.push((now_milliseconds()?, condition.map(|it| it.0 == "True")));
             }
             Ok(samples)
         });
@@ -45,21 +44,20 @@ pub fn sample_during(
 /// Fails if the condition contradicts the times of `acknowledgements` for longer than [`MAX_LAG`].
 pub fn check(samples: &[Sample], acknowledgements: &[u64]) -> Result<()> {
     ensure!(
-        !samples.is_empty(),
+        samples.iter().any(|(_, status)| status.is_some()),
         "the Available condition was never read"
     );
     let is_wrong = |(time, is_available): &Sample| {
-        *is_available
-            != acknowledgements
-                .iter()
-                .any(|it| it.abs_diff(*time) <= NEARBY)
+        let mut times = acknowledgements.iter();
+        *is_available != Some(times.any(|it| it.abs_diff(*time) <= NEARBY))
     };
     for period in samples.chunk_by(|a, b| a.1 == b.1 && is_wrong(a) && is_wrong(b)) {
         let (start, is_available) = period[0];
         let duration = period[period.len() - 1].0 - start;
         ensure!(
             duration <= MAX_LAG,
-            "Available was {is_available} for {} s while the application observed the opposite",
+            "Available was {} for {} s, which is not what the application observed",
+            is_available.map_or("unknown".to_owned(), |it| it.to_string()),
             duration / 1000
         );
     }
@@ -73,7 +71,7 @@ mod tests {
     /// Checks 100 seconds in which status and writes stop at the given seconds.
     fn verdict(available_until: u64, writes_until: u64) -> String {
         let samples: Vec<_> = (0..100)
-            .map(|it| (it * 1000, it < available_until))
+            .map(|it| (it * 1000, Some(it < available_until)))
             .collect();
         let writes: Vec<_> = (0..writes_until).map(|it| it * 1000).collect();
         check(&samples, &writes).map_or_else(|it| it.to_string(), |()| "true".to_owned())
@@ -85,5 +83,12 @@ mod tests {
         assert_eq!(verdict(50, 10), "true");
         assert!(verdict(100, 10).starts_with("Available was true for 87 s"));
         assert!(verdict(10, 100).starts_with("Available was false for 89 s"));
+    }
+
+    #[test]
+    fn status_that_stays_unknown_fails() {
+        let samples = [(0, Some(true)), (1000, None), (61_000, None)];
+        let error = check(&samples, &[0]).unwrap_err().to_string();
+        assert!(error.starts_with("Available was unknown for 60 s"));
     }
 }

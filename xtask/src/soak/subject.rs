@@ -1,6 +1,7 @@
 //! The database under test, and the checks that follow every event.
 
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use backlot_e2e::profile::Profile;
 use backlot_e2e::{faults, store};
 use serde_json::json;
 
+use super::restore::RestoreCheck;
 use super::{Event, status};
-use crate::disruption::{RECOVERY_TIMEOUT, Target, wait_until_settled};
+use crate::disruption::{RECOVERY_TIMEOUT, Target, wait_for_condition, wait_until_settled};
 
 /// The one workload that needs no code in the image: a file fills each volume to 70 %.
 const FULL_DISK: &str = "full-disk";
@@ -26,7 +28,7 @@ pub struct Subject {
     workload: String,
     client_image: String,
     /// The records from 1 to this one were acknowledged.
-    last_record: u32,
+    last_record: AtomicU32,
 }
 
 impl Subject {
@@ -68,44 +70,68 @@ impl Subject {
             database,
             workload: workload.to_owned(),
             client_image,
-            last_record: 1,
+            last_record: AtomicU32::new(1),
         })
     }
 
-    /// Runs one event under the workload and checks the result. Returns the longest write gap.
-    pub fn test(&mut self, event: Event, delay: Duration) -> Result<Duration> {
+    /// Runs one event under the workload and checks the result. Returns the longest write gap, and the
+    /// check that remains.
+    pub fn test(&self, event: Event, delay: Duration) -> Result<(Duration, RestoreCheck)> {
         let database = &self.database;
         let target = Target::leader(&self.scene, database, &self.client_image)?;
         let application = Application::install(database)?;
         self.start_workload(&application)?;
-        let before_backup = database.written()?;
-        let backup = self.back_up().context("backup under load")?;
+        if archives_log(&database.profile) {
+            self.back_up().context("backup under load")?;
+        }
         sleep(delay);
         let written = match event {
             Event::Disruption(disruption) => self.observe(|| (disruption.run)(&target))?,
             Event::PowerLoss => self.lose_power()?,
-            Event::InPlaceRestore => {
-                let from =
-                    json!({"store": self.store(), "database": database.name, "backup": backup});
-                let replaces = database.get()?["status"]["clusterUid"].take();
-                self.observe(|| {
-                    target.operate(&json!({"restore": {"from": from, "replaces": replaces}}))
-                })?;
-                before_backup
-            }
+            Event::InPlaceRestore => self.restore_in_place(&target)?,
         };
-        self.last_record = written.last().context("no write was acknowledged")?.1;
+        let last_record = last_record(&written)?;
+        self.last_record.store(last_record, Ordering::Relaxed);
         wait_for_condition(database, "Degraded", "False")?;
         wait_until_settled(database)?;
         database.refresh_binding()?;
         database
-            .verify(1, self.last_record)
+            .verify(1, last_record)
             .context("acknowledged writes")?;
-        self.compare_with_restored_copy(&application)?;
         let gaps = written
             .windows(2)
             .map(|pair| pair[1].0.saturating_sub(pair[0].0));
-        Ok(Duration::from_millis(gaps.max().unwrap_or_default()))
+        let gap = Duration::from_millis(gaps.max().unwrap_or_default());
+        Ok((gap, self.restore_point(&application)?))
+    }
+
+    /// Restores a backup that is taken under load. Returns the acknowledgements from before the backup.
+    fn restore_in_place(&self, target: &Target<'_>) -> Result<Vec<(u64, u32)>> {
+        /// A record that the application never reaches.
+        const MARKER: u32 = 900_000;
+        let database = &self.database;
+        let before_backup = database.written()?;
+        let backup = self.back_up().context("backup under load")?;
+        // The workload may hold every connection, so it pauses for the marker.
+        let written = database.stop_writing()?;
+        database.write(MARKER, MARKER)?;
+        self.last_record
+            .store(last_record(&written)?, Ordering::Relaxed);
+        self.start_workload(&Application::install(database)?)?;
+        let from = json!({"store": self.store(), "database": database.name, "backup": backup});
+        let replaces = database.get()?["status"]["clusterUid"].take();
+        self.observe(|| target.operate(&json!({"restore": {"from": from, "replaces": replaces}})))?;
+        database.refresh_binding()?;
+        database.verify(1, 1)?;
+        let marker = MARKER.to_string();
+        let found = database.client(&["verify", &marker, &marker]);
+        ensure!(
+            found
+                .as_ref()
+                .is_err_and(|it| it.to_string().contains(r#""missing": 1"#)),
+            "a record from after the backup must be missing: {found:?}"
+        );
+        Ok(before_backup)
     }
 
     fn start_workload(&self, application: &Application<'_>) -> Result<()> {
@@ -115,7 +141,7 @@ impl Subject {
             }
         }
         let workload = (self.workload != FULL_DISK).then_some(&*self.workload);
-        application.start(self.last_record + 1, workload)
+        application.start(self.last_record.load(Ordering::Relaxed) + 1, workload)
     }
 
     /// Requires the database and the application to recover from `event` under load, with a true
@@ -144,7 +170,7 @@ impl Subject {
         }
         let read_log = || self.database.written().map(Some);
         let written = wait_for("the client pod", RECOVERY_TIMEOUT, read_log)?;
-        let next = written.last().context("no write was acknowledged")?.1 + 1;
+        let next = last_record(&written)? + 1;
         self.database.write(next, next)?;
         Ok(written)
     }
@@ -164,34 +190,20 @@ impl Subject {
     }
 
     /// With a log archive, the copy replays the event on top of the backup that was taken under load.
-    fn compare_with_restored_copy(&self, application: &Application<'_>) -> Result<()> {
-        let expected = application.digest()?;
-        ensure!(!expected.trim().is_empty(), "the digest is empty");
+    fn restore_point(&self, application: &Application<'_>) -> Result<RestoreCheck> {
+        let digest = application.digest()?;
+        ensure!(!digest.trim().is_empty(), "the digest is empty");
         let from = if archives_log(&self.database.profile) {
-            json!({"store": self.store(), "time": store::moment()})
+            json!({"store": self.store(), "time": jiff::Timestamp::now()})
         } else {
-            self.back_up()?;
-            json!({"store": self.store()})
+            json!({"store": self.store(), "backup": self.back_up()?})
         };
-        let copy = self
-            .database
-            .restore(&format!("copy-{}", self.last_record), &from)?;
-        copy.edit(&json!({"deletionPolicy": "Delete"}))?;
-        wait_for_condition(&copy, "Restored", "True").with_context(|| copy.story())?;
-        copy.start_client(&self.client_image)?;
-        let restored = Application::install(&copy)?.digest()?;
-        ensure!(
-            restored == expected,
-            "the restored data differs:\n{restored}expected:\n{expected}"
-        );
-        let (database, pod) = (
-            format!("database/{}", copy.name),
-            format!("pod/{}", copy.client_pod()),
-        );
-        self.scene
-            .kubectl
-            .run(&["delete", &database, &pod, "--wait=false"])
-            .map(drop)
+        Ok(RestoreCheck::new(from, digest))
+    }
+
+    /// Runs a check that [`Self::test`] returned.
+    pub fn check_restore(&self, check: &RestoreCheck) -> Result<()> {
+        check.run(&self.database, &self.client_image)
     }
 
     fn store(&self) -> &str {
@@ -228,10 +240,6 @@ fn archives_log(profile: &Profile) -> bool {
     profile.backup.as_ref().is_some_and(|it| it.spool.is_some())
 }
 
-fn wait_for_condition(database: &Database, kind: &str, expected: &str) -> Result<()> {
-    wait_for(&format!("{kind}={expected}"), RECOVERY_TIMEOUT, || {
-        let (status, reason, message) = database.condition(kind)?.context("it is not reported")?;
-        ensure!(status == expected, "{reason}: {message}");
-        Ok(Some(()))
-    })
+fn last_record(written: &[(u64, u32)]) -> Result<u32> {
+    Ok(written.last().context("no write was acknowledged")?.1)
 }
