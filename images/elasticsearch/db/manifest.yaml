@@ -44,6 +44,10 @@ accounts:
   grants:
     - {kind: indices, access: [Read, Write, Own], patterns: true, workload: workload,
        description: "An index or alias, or a beginning and *. Own may create and delete them"}
+refusals:
+  authentication: ["Denied: 401", "401 b'"]
+  authorization: [is unauthorized]
+  certificate: [certificate verify failed]
 objects:
   template:
     description: A composable index template, for indices that are made afterwards

@@ -35,6 +35,10 @@ accounts:
   grants:
     - {kind: indices, access: [Read, Write, Own], patterns: true, workload: workload,
        description: "An index or alias, or a beginning and *. Own may create and delete them"}
+refusals:
+  authentication: ["Denied: 401", "401 b'"]
+  authorization: [security_exception]
+  certificate: [certificate verify failed]
 objects:
   template:
     description: A composable index template, for indices that are made afterwards

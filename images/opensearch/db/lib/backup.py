@@ -22,7 +22,7 @@ from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
-from member import PORT, Busy, Denied, Refused, as_admin
+from member import CHOSEN, COPIES, PORT, Busy, Denied, Refused, as_admin
 from sdk import done, env, fail, later, pending, run
 
 IS_OPENSEARCH = os.path.isdir("/opt/opensearch")
@@ -366,13 +366,26 @@ def fill(name, stream, rows):
             raise (Busy if item["status"] in (429, 503) else Refused)(f"index {name}: {item}")
 
 
+def source_default():
+    """The source's default replica count, from its restored component template, or None."""
+    found = json.loads(exchange("GET", "/_component_template", ignored="404 {}"))
+    for it in found.get("component_templates", []):
+        if it["name"] == COPIES:
+            return it["component_template"]["template"]["settings"]["index"]["number_of_replicas"]
+
+
 def settle(name, wanted):
     """What was in the way of loading. Copies are added by `rebalance`, except to locked indices and
     where the owner chose their number. No write may wait for more than there must be."""
     wait, size = wanted.get(WAIT, "0"), int(env["DB_PLAN_TARGET"] or 1)
     expands = wanted.get("index.auto_expand_replicas", "false")
+    present = ask("GET", f"{url(name)}/_settings?flat_settings=true")[name]["settings"]
     if expands != "false":
         copies = int(expands.split("-")[0]) + 1
+    elif wait in ("1", "2") and source_default() not in (None, wanted[REPLICAS]):
+        copies, wait = int(wanted[REPLICAS]) + 1, str(min(int(wait), size))
+        chosen = {CHOSEN + present["index.uuid"]: wanted[REPLICAS]}
+        ask("PUT", "/_cluster/settings", {"persistent": chosen})
     elif wait in ("1", "2"):
         copies, wait = min(size, 3) if wanted.get("index.blocks.read_only") == "true" else 1, "2"
     else:
@@ -380,7 +393,6 @@ def settle(name, wanted):
     wanted[REPLICAS] = str(copies - 1)
     wanted[WAIT] = wanted.get(WAIT) and (str(min(int(wait), copies)) if wait.isdigit() else wait)
     ask("POST", f"{url(name)}/_refresh")
-    present = ask("GET", f"{url(name)}/_settings?flat_settings=true")[name]["settings"]
     if any(present.get(key) != value for key, value in wanted.items()):
         ask("PUT", f"{url(name)}/_settings", wanted)
 

@@ -9,6 +9,7 @@ from sdk import done, env, members, memory, report, settings, table
 
 CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
 PORT = 9201  # the server's own, on loopback; the relay has 9200
+CHOSEN = "cluster.metadata.replicas."  # by index UUID: replica counts that users chose
 COPIES = "backlot-copies"  # the template `copies` as a component, for declared templates
 
 
