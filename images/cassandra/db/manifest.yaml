@@ -45,6 +45,10 @@ accounts:
        description: "All tables of a keyspace. Own makes it, and may make, alter and drop tables"}
     - {kind: tables, access: [Read, Write], patterns: true,
        description: "A table, or all that begin alike: shop.cart_*. Without a keyspace, of app"}
+refusals:
+  authentication: [password are incorrect, Password must not be null]
+  authorization: [permission on]
+  certificate: [certificate verify failed]
 objects:
   keyspace: {description: "One more keyspace of the user app, with as many copies as app has"}
 # The log is read again after a crash.

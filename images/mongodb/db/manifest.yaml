@@ -43,6 +43,9 @@ accounts:
   grants:
     - {kind: database, access: [Read, Write, Own], workload: workload,
        description: "All its collections. Write changes documents; Own also indexes, and drops"}
+refusals:
+  authorization: [not authorized]
+  certificate: [certificate verify failed]
 startup: {maxSeconds: 3600}
 poll: {seconds: 15} # with TLS, more often would take over 1 % of a slow core
 security: {uid: 10001, scratch: [/tmp]}

@@ -47,6 +47,10 @@ accounts:
        description: "In /, such as shop.*. Read consumes and purges, Write binds, Own declares"}
     - {kind: database, access: [Read, Write, Own],
        description: Another virtual host with all its exchanges and queues. Own makes it}
+refusals:
+  authentication: [Login was refused]
+  authorization: [refused for user]
+  certificate: [certificate verify failed]
 objects:
   vhost:
     description: One more virtual host of the user app, whose queues are quorum queues by default

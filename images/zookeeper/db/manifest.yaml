@@ -45,6 +45,8 @@ tls:
     zookeeper.ssl.trustStore.type: PEM
   # What its ports take, and what it speaks to members, a server reads at its start.
   restarts: [Allowed, Preferred, Required]
+refusals:
+  certificate: [certificate verify failed]
 # A member that waits for a majority is not up: only a wedged start is worth a restart.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
