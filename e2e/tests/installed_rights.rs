@@ -87,8 +87,12 @@ fn a_stolen_token_of_the_operator_makes_no_pod_that_takes_the_node_or_another_ac
 }
 
 fn movers_get_no_token_for_kubernetes(pod: &Value) -> Result<()> {
-    let mover = changed(pod, "/spec/serviceAccountName", &json!("backlot-mover"))?;
-    let mover = changed(&mover, "/spec/serviceAccount", &json!("backlot-mover"))?;
+    let account = json!("backlot-mover.vault");
+    let manifest =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account}});
+    Kubectl::new("backlot-system").apply(&manifest.to_string())?;
+    let mover = changed(pod, "/spec/serviceAccountName", &account)?;
+    let mover = changed(&mover, "/spec/serviceAccount", &account)?;
     let create = |audience: &str| {
         let token = json!({"serviceAccountToken": {"path": "token", "audience": audience}});
         let volume = json!({"name": "token", "projected": {"sources": [token]}});

@@ -105,36 +105,66 @@ fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> 
 #[test]
 fn a_deleted_database_is_recovered_without_kubernetes() -> Result<()> {
     with_source("delete", 1, |scene, source, toolbox| {
-        let restic = Path::new("/usr/bin/restic");
-        if !restic.exists() {
-            let installed = Command::new(checkout().join("dev/install-packages"))
-                .arg("restic")
-                .status()?;
-            ensure!(installed.success(), "cannot install restic");
-        }
-        toolbox.install(restic, "restic")?;
-        toolbox.install(&program("backlot")?, "backlot")?;
         source.edit(&json!({"deletionPolicy": "Retain"}))?;
         source.write(11, 50)?;
         scene
             .kubectl
             .run(&["delete", "database/source", "--timeout=5m"])?;
-        let guide = fs::read_to_string(
-            checkout().join(format!("docs/recover-{}.md", source.profile.class)),
-        )?;
-        let steps: Vec<_> = markdown::blocks(&guide)
-            .filter(|it| it.0 == "sh")
-            .map(|it| it.1)
-            .collect();
-        let variables = format!(
-            "cd /tmp; export HOME=/tmp PATH=$PATH:/tmp STORE=/store RESTIC_ROOT=/store SECRET=/secret DATABASE={}/source",
-            scene.kubectl.namespace
-        );
-        toolbox.shell(&format!("{variables}\n{}", steps.join("\n")))?;
-        let count = toolbox.shell(&script(source, "count")?)?;
-        ensure!(count.trim() == "50", "{count} of 50 records were recovered");
-        Ok(())
+        recover_fifty_records(scene, source, toolbox)
     })
+}
+
+#[test]
+fn a_foreground_deletion_archives_the_last_writes() -> Result<()> {
+    with_source("cascade", 1, |scene, source, toolbox| {
+        source.write(11, 50)?;
+        scene.kubectl.run(&[
+            "delete",
+            "database/source",
+            "--cascade=foreground",
+            "--timeout=5m",
+        ])?;
+        recover_fifty_records(scene, source, toolbox)
+    })
+}
+
+#[test]
+fn a_namespace_deletion_archives_the_last_writes() -> Result<()> {
+    with_source("namespace", 3, |scene, source, toolbox| {
+        let namespace = &scene.kubectl.namespace;
+        source.write(11, 50)?;
+        scene
+            .kubectl
+            .run(&["delete", "namespace", namespace, "--timeout=5m"])?;
+        recover_fifty_records(scene, source, toolbox)
+    })
+}
+
+/// Follows the guide for a recovery without Kubernetes, and counts the records.
+fn recover_fifty_records(scene: &Scene, source: &Database, toolbox: &Toolbox) -> Result<()> {
+    let restic = Path::new("/usr/bin/restic");
+    if !restic.exists() {
+        let installed = Command::new(checkout().join("dev/install-packages"))
+            .arg("restic")
+            .status()?;
+        ensure!(installed.success(), "cannot install restic");
+    }
+    toolbox.install(restic, "restic")?;
+    toolbox.install(&program("backlot")?, "backlot")?;
+    let guide =
+        fs::read_to_string(checkout().join(format!("docs/recover-{}.md", source.profile.class)))?;
+    let steps: Vec<_> = markdown::blocks(&guide)
+        .filter(|it| it.0 == "sh")
+        .map(|it| it.1)
+        .collect();
+    let variables = format!(
+        "cd /tmp; export HOME=/tmp PATH=$PATH:/tmp STORE=/store RESTIC_ROOT=/store SECRET=/secret DATABASE={}/source",
+        scene.kubectl.namespace
+    );
+    toolbox.shell(&format!("{variables}\n{}", steps.join("\n")))?;
+    let count = toolbox.shell(&script(source, "count")?)?;
+    ensure!(count.trim() == "50", "{count} of 50 records were recovered");
+    Ok(())
 }
 
 fn script(source: &Database, command: &str) -> Result<String> {

@@ -55,6 +55,8 @@ pub fn password_of(repository: &str, store_password: &[u8]) -> String {
         .message("spec: name one place, s3, gcs, azure or claim"),
     validation = Rule::new("!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith('https://')")
         .message("spec.azure.endpoint: an identity needs https, because whoever sees its token can use it"),
+    validation = Rule::new("!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials")
+        .message("spec.perNamespaceCredentials: an Azure key or client id is the same for all namespaces. Create a BackupStore for each tenant"),
     validation = Rule::new("has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claim) && has(oldSelf.claim) && self.claim == oldSelf.claim")
         .message("spec: the place is immutable, because backups may lie there. Create another BackupStore")
 )]
@@ -76,6 +78,10 @@ pub struct BackupStoreSpec {
     /// for S3, `serviceAccountKey` for GCS or `accountKey` for Azure, unless the place has an `identity`. Without the password no backup can be read: keep a copy elsewhere.
     #[schemars(length(min = 1, max = 253))]
     pub secret: String,
+    /// Gives the movers of each namespace their own credentials, which can be limited to `PREFIX/NAMESPACE/`: the Secret
+    /// `SECRET.NAMESPACE`, or with `identity` the ServiceAccount `backlot-mover.STORE.NAMESPACE`. For `s3` and `gcs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub per_namespace_credentials: bool,
     /// Namespaces that may use the store; `{}` is all.
     pub namespaces: LabelSelector,
     /// How Databases of these namespaces are backed up that have no `spec.backup`.
@@ -233,7 +239,7 @@ pub struct S3 {
     pub identity: Option<Identity>,
 }
 
-/// A role that trusts the ServiceAccount `backlot-mover` of the operator's namespace.
+/// A role that trusts the ServiceAccount `backlot-mover.STORE` of the operator's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
@@ -284,7 +290,7 @@ impl GcsIdentity {
     }
 }
 
-/// An identity with a federated credential for the ServiceAccount `backlot-mover` of the operator's namespace.
+/// An identity with a federated credential for the ServiceAccount `backlot-mover.STORE` of the operator's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AzureIdentity {

@@ -15,7 +15,7 @@ use crate::plan::{Plan, Target, Write};
 use crate::reason::{counted, working};
 use crate::snapshot::{Snapshot, belongs_to};
 use crate::stopping::final_archive;
-use crate::{pods, validate, volumes};
+use crate::{pods, volumes};
 
 /// Plans one reconcile for a Database that is being deleted.
 pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
@@ -76,7 +76,11 @@ fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Optio
             .pods
             .iter()
             .all(|pod| pod.owner_references().is_empty());
-    if is_orphaning || !final_archive::applies(database, &validate::routed(snapshot)?.manifest) {
+    // Validation needs the Secret, which the deletion of a namespace may already have removed.
+    let image = snapshot
+        .images
+        .get(database.status.as_ref()?.image.as_ref()?)?;
+    if is_orphaning || !final_archive::applies(database, &image.manifest) {
         return None;
     }
     if final_archive::is_pending(snapshot, requested_at, plan) {

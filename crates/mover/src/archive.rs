@@ -43,6 +43,8 @@ fn with_room<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 pub fn run(clusters: &[Cluster], around: &'static impl Surroundings) -> anyhow::Error {
     let (failed, failure) = mpsc::channel();
     for cluster in clusters {
+        let watched = cluster.clone();
+        std::thread::spawn(move || watch_members(&watched, around));
         let (cluster, failed) = (cluster.clone(), failed.clone());
         std::thread::spawn(move || failed.send(keep(&cluster, around)));
     }
@@ -65,15 +67,15 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
             let mark = round(&site, last.as_ref(), || around.now()).inspect_err(|_| {
                 if let Some(last) = last.as_ref().filter(|_| cluster.is_stopping) {
                     // The engines may have stopped under an earlier archiver. A round empties the spools even then.
-                    if let Err(error) = mark_tail(&site, last) {
+                    if let Err(error) = mark_tail(&site, last, last.time) {
                         tracing::warn!(error = sentence(&error), "cannot mark the end of the log");
                     }
                 }
             })?;
-            *last = Some(mark.clone());
+            *last = Some(mark);
             let report = with_room(|| audit.check(&site, around.now()))?;
             if cluster.is_stopping {
-                follow_shutdown(&site, &mark, report, around);
+                announce_shutdown(&site, report, around);
             } else {
                 // An unreachable member receives the next report.
                 site.members
@@ -118,58 +120,84 @@ fn wait_for_segments(site: &Site, around: &impl Surroundings) {
     }
 }
 
-/// Empties each spool every second while the members shut down. A terminating agent exits when it receives a
-/// report while its spool is empty. Each member has a thread, because calls to deleted pods time out slowly.
-fn follow_shutdown(
-    site: &Site,
-    last: &Mark,
-    mut report: ArchiveReport,
-    around: &impl Surroundings,
-) {
+/// Reports repeatedly that the log is archived. The operator then deletes the pods.
+fn announce_shutdown(site: &Site, mut report: ArchiveReport, around: &impl Surroundings) {
     report.draining = true;
     let until = around.now() + SHUTDOWN;
-    let follow = |member: &dyn Member| {
-        while around.now() < until {
-            let stored = store_tail(site, member, last, || around.now());
-            if let Err(error) = stored.and_then(|()| member.report(&report)) {
-                tracing::info!(
+    while around.now() < until {
+        site.members
+            .iter()
+            .for_each(|member| drop(member.report(&report)));
+        around.pause(AGAIN);
+    }
+}
+
+/// Archives the tail of each member that terminates. This needs no notice from the operator, which receives
+/// none before the pods of a deleted namespace stop.
+fn watch_members(cluster: &Cluster, around: &impl Surroundings) {
+    let members = loop {
+        match around.site(cluster) {
+            Ok(site) => break site.members,
+            // `keep` reports the error.
+            Err(_) => around.pause(AGAIN),
+        }
+    };
+    let watch = |member: &dyn Member| {
+        loop {
+            if let Err(error) = store_tail(cluster, member, around) {
+                tracing::warn!(
                     member = member.name(),
                     error = sentence(&error),
-                    "spool not drained"
+                    "the tail of the log is not stored"
                 );
             }
             around.pause(Duration::from_secs(1));
         }
     };
     std::thread::scope(|scope| {
-        for member in &site.members {
-            scope.spawn(|| follow(&**member));
+        for member in &members {
+            scope.spawn(|| watch(&**member));
         }
     });
 }
 
-/// Stores the spool of a member whose engine may have stopped, and marks the new end of the log.
+/// If the member terminates within one long poll, stores its spool, marks the new end of the log and lets it exit.
 pub fn store_tail(
-    site: &Site,
+    cluster: &Cluster,
     member: &dyn Member,
-    last: &Mark,
-    now: impl Fn() -> Timestamp,
+    around: &impl Surroundings,
 ) -> Result<()> {
-    drain(&Log::of(site, &site.uid)?, member, false, now)?;
-    mark_tail(site, last)
+    let Ok(Some(tail)) = member.wait_for_tail() else {
+        return Ok(());
+    };
+    let site = around.site(cluster)?;
+    let log = Log::of(&site, &site.uid)?;
+    let last = log.marks(0)?.pop().context("the log has no mark yet")?;
+    // This prevents archiving with a wrong password.
+    ensure!(
+        log.is_authentic(&last)?,
+        "the newest mark of the log is damaged"
+    );
+    drain(&log, member, false, || around.now())?;
+    // A restore ignores marks that are older than its backup, so the time advances where that is proven.
+    let proven = tail
+        .complete_until
+        .unwrap_or(0)
+        .min(around.now().as_second());
+    mark_tail(&site, &last, proven.max(last.time))?;
+    // The agent may exit before it responds.
+    drop(member.acknowledge_tail());
+    Ok(())
 }
 
-/// Marks the newest stored segment with the time of `last`: only a running leader can vouch for a later one.
-fn mark_tail(site: &Site, last: &Mark) -> Result<()> {
+/// Marks the newest stored segment with `time`.
+fn mark_tail(site: &Site, last: &Mark, time: i64) -> Result<()> {
     let log = Log::of(site, &site.uid)?;
     // Names of another length are not segments, but files such as a timeline's history.
     let mut names = log.segments(&last.segment)?.into_keys();
     let newest = names.rfind(|name| name.len() == last.segment.len());
-    match newest.map(|segment| Mark {
-        time: last.time,
-        segment,
-    }) {
-        Some(mark) if !log.marks(last.time)?.contains(&mark) => log.mark(&mark),
+    match newest.map(|segment| Mark { time, segment }) {
+        Some(mark) if !log.marks(time)?.contains(&mark) => log.mark(&mark),
         _ => Ok(()),
     }
 }

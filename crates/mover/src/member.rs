@@ -3,14 +3,15 @@
 //! Invariant: a member may be broken into. Whatever it says is bounded and checked before it is used.
 
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backlot_api::job::{self, Cluster, Keys};
 use backlot_standard::backup::{
-    ArchiveReport, DATA_PATH, LOG_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, SEGMENT_BYTES,
-    is_segment_name,
+    ArchiveReport, DATA_PATH, LOG_PATH, LOG_TAIL_PATH, LogTail, PARAMS_HEADER, REPORT_TRAILER,
+    Report, SEGMENT_BYTES, is_segment_name,
 };
 use backlot_standard::layout::names;
 use backlot_standard::result::Exit;
@@ -29,7 +30,7 @@ use serde_json::Value;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -74,6 +75,10 @@ pub trait Member: Send + Sync {
     fn confirm(&self, until: i64) -> Result<()>;
     /// Sends the state of the archive, which the member passes on to the operator.
     fn report(&self, report: &ArchiveReport) -> Result<()>;
+    /// Waits for the member to terminate. Returns `None` if it has not done so within some seconds.
+    fn wait_for_tail(&self) -> Result<Option<LogTail>>;
+    /// Lets the terminating member exit.
+    fn acknowledge_tail(&self) -> Result<()>;
 }
 
 /// A verb's own word that it is not done.
@@ -87,6 +92,8 @@ pub struct Agent {
     member: job::Member,
     certified: ServerName<'static>,
     tls: TlsConnector,
+    /// Address of the last successful connection. Kubernetes may delete the DNS name before the pod.
+    last_address: Mutex<Option<SocketAddr>>,
 }
 
 type Body = BoxBody<Bytes, io::Error>;
@@ -114,14 +121,20 @@ impl Agent {
                 certified: names::member(&member.name, &cluster.uid).try_into()?,
                 member: member.clone(),
                 tls: tls.clone(),
+                last_address: Mutex::default(),
             }) as Arc<dyn Member>)
         };
         cluster.members.iter().map(agent).collect()
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
+        // After a failure the name is resolved again. TLS rejects another pod at the same address.
+        let last_address = self.last_address.lock().await.take();
         let connect = async {
-            let stream = TcpStream::connect(&self.member.address).await?;
+            let stream = match last_address {
+                Some(address) => TcpStream::connect(address).await?,
+                None => TcpStream::connect(&self.member.address).await?,
+            };
             // A verb may be silent for hours; a dead node is so for ever.
             let pause = Duration::from_secs(10);
             let probes = TcpKeepalive::new().with_time(pause).with_interval(pause);
@@ -130,7 +143,9 @@ impl Agent {
             self.tls.connect(self.certified.clone(), stream).await
         };
         let stream = async { timeout(CONNECT, connect).await? }.await;
-        let stream = TokioIo::new(stream.context("cannot be reached")?);
+        let stream = stream.context("cannot be reached")?;
+        *self.last_address.lock().await = stream.get_ref().0.peer_addr().ok();
+        let stream = TokioIo::new(stream);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         tokio::spawn(connection);
         let response = sender.send_request(request).await?;
@@ -155,7 +170,11 @@ impl Agent {
         most: usize,
     ) -> Result<Bytes> {
         let path = name.map_or(LOG_PATH.to_owned(), |name| format!("{LOG_PATH}/{name}"));
-        let request = head(method, &path).body(full(body))?;
+        self.fetch(method, &path, body, most)
+    }
+
+    fn fetch(&self, method: Method, path: &str, body: String, most: usize) -> Result<Bytes> {
+        let request = head(method, path).body(full(body))?;
         self.wait(ANSWER, async {
             whole(self.send(request).await?, most).await
         })
@@ -261,6 +280,16 @@ impl Member for Agent {
             ANSWER_BYTES,
         )
         .map(drop)
+    }
+
+    fn wait_for_tail(&self) -> Result<Option<LogTail>> {
+        let tail = self.fetch(Method::GET, LOG_TAIL_PATH, String::new(), ANSWER_BYTES)?;
+        Ok(serde_json::from_slice(&tail)?)
+    }
+
+    fn acknowledge_tail(&self) -> Result<()> {
+        self.fetch(Method::DELETE, LOG_TAIL_PATH, String::new(), ANSWER_BYTES)
+            .map(drop)
     }
 
     fn confirm(&self, until: i64) -> Result<()> {

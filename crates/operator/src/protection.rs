@@ -312,7 +312,9 @@ impl<A: Agents> Controller for Stores<A> {
             wanted.extend(archivers.into_iter().flatten());
         }
         let members = shared(caches.pods.all());
-        archiver::defer_replacement(&mut wanted, &pods, &members, Timestamp::now());
+        let (namespaces, now) = (shared(caches.namespaces.all()), Timestamp::now());
+        archiver::defer_replacement(&mut wanted, &pods, &members, now);
+        archiver::keep_during_cascade(&mut wanted, &pods, &databases, &namespaces, now);
         let mut failed = FailedActs::default();
         for act in archiver::acts(wanted, &pods) {
             // One that fails holds up no other; its Databases say that their log is behind.

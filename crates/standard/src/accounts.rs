@@ -90,8 +90,10 @@ pub struct Account {
 
 /// Output of `account`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct AccountOutput {
+    /// Open sessions keep revoked access until this member's engine restarts. Since 0.12.
+    pub restart_required: bool,
     /// Accounts that are not as wanted, by username: why, and what to do.
     pub refused: BTreeMap<String, String>,
 }

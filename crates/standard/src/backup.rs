@@ -13,6 +13,8 @@ pub use crate::segment_names::is_segment_name;
 pub const DATA_PATH: &str = "/v1/data/";
 /// Path of a member's spool; that of a segment has `/` and its name after it.
 pub const LOG_PATH: &str = "/v1/log";
+/// Path at which the archiver waits for a member's [`LogTail`] and acknowledges it. Since 0.12.
+pub const LOG_TAIL_PATH: &str = "/v1/log-tail";
 /// Header with a verb's parameters, a JSON object.
 pub const PARAMS_HEADER: &str = "backlot-params";
 /// Trailer of a backup's stream: its [`Report`] as JSON in base64.
@@ -176,6 +178,14 @@ pub struct LogStatus {
     pub since: i64,
     /// How far the store has it.
     pub state: LogState,
+}
+
+/// A terminating member's request to archive the segments that its engine's shutdown has spooled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LogTail {
+    /// Unix seconds until which all writes were spooled. Only a leader that shut down cleanly reports it.
+    pub complete_until: Option<i64>,
 }
 
 /// Result of the archiver's latest check of the store. Times are Unix seconds.

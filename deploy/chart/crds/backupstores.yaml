@@ -298,6 +298,11 @@ spec:
                     description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
                     type: object
                 type: object
+              perNamespaceCredentials:
+                description: |-
+                  Gives the movers of each namespace their own credentials, which can be limited to `PREFIX/NAMESPACE/`: the Secret
+                  `SECRET.NAMESPACE`, or with `identity` the ServiceAccount `backlot-mover.STORE.NAMESPACE`. For `s3` and `gcs`.
+                type: boolean
               quota:
                 description: Limits the size of each namespace's backups and logs. Unlimited when absent.
                 nullable: true
@@ -405,6 +410,8 @@ spec:
               rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.claim)].exists_one(is, is)'
             - message: 'spec.azure.endpoint: an identity needs https, because whoever sees its token can use it'
               rule: '!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith(''https://'')'
+            - message: 'spec.perNamespaceCredentials: an Azure key or client id is the same for all namespaces. Create a BackupStore for each tenant'
+              rule: '!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials'
             - message: 'spec: the place is immutable, because backups may lie there. Create another BackupStore'
               rule: 'has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claim) && has(oldSelf.claim) && self.claim == oldSelf.claim'
           status:

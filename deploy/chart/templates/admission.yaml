@@ -142,7 +142,7 @@ spec:
               {{- with .Values.allow.tokenAudiences }}
               source.?serviceAccountToken.?audience.orValue('') in {{ toJson . }} ||
               {{- end }}
-              (pod.spec.?serviceAccountName.orValue('') == 'backlot-mover' &&
+              (pod.spec.?serviceAccountName.orValue('').startsWith('backlot-mover.') &&
                 source.?serviceAccountToken.?audience.orValue('').matches(
                   '^(sts[.]amazonaws[.]com$|api://AzureADTokenExchange$|//iam[.]googleapis[.]com/projects/)'))))))
     - message: >-
@@ -153,7 +153,7 @@ spec:
             {{- with .Values.podDefaults.serviceAccountName }}
             pod.spec.serviceAccountName == '{{ . }}' ||
             {{- end }}
-            (pod.spec.serviceAccountName == 'backlot-mover' &&
+            (pod.spec.serviceAccountName.startsWith('backlot-mover.') &&
               request.namespace == '{{ .Release.Namespace }}')) &&
           !pod.spec.?automountServiceAccountToken.orValue(true))
     - message: >-

@@ -6,14 +6,6 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {app.kubernetes.io/name: backlot-operator}
 ---
-# What a BackupStore with `identity` knows movers by. It has no rights in Kubernetes.
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: backlot-mover
-  namespace: {{ .Release.Namespace }}
-automountServiceAccountToken: false
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:

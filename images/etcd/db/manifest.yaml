@@ -45,6 +45,10 @@ accounts:
   grants:
     - {kind: keys, access: [Read, Write], patterns: true, workload: "record-*",
        description: "A key, or all that begin alike: /shop/*"}
+refusals:
+  authentication: [invalid user ID or password]
+  authorization: [permission denied]
+  certificate: [certificate verify failed, failed to verify the legitimacy]
 # For a build of this folder with etcd 3.5.
 upgrade:
   ranges:

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use backlot_standard::backup::{LogState, LogStatus, is_segment_name};
+use backlot_standard::backup::{LogState, LogStatus, LogTail, is_segment_name};
 use serde::{Deserialize, Serialize};
 
 use crate::log;
@@ -22,6 +22,8 @@ const BEHIND_SECONDS: i64 = 240;
 const PAUSE: Duration = Duration::from_secs(10);
 /// How long a terminating agent waits for the archiver.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a request for the log's tail is held open.
+const LONG_POLL: Duration = Duration::from_secs(20);
 /// Most segments that are named at once.
 const LISTED: usize = 4096;
 
@@ -162,31 +164,29 @@ pub async fn confirm(pilot: &Pilot, directory: PathBuf, until: i64) -> io::Resul
     Ok(())
 }
 
-/// If the whole cluster is stopping, waits until the archiver has the segments that the engine's shutdown wrote.
+/// Returns the tail of the log as soon as the exit waits for the archiver, or `None` after [`LONG_POLL`].
+pub async fn wait_for_tail(pilot: &Pilot) -> Option<LogTail> {
+    let _ = tokio::time::timeout(LONG_POLL, pilot.until(|state| state.log_tail.is_some())).await;
+    pilot.state.borrow().log_tail
+}
+
+/// Waits until the archiver has the segments that the engine's shutdown wrote.
+///
+/// A leader cannot know whether another member outlives it, so it waits whenever the archive works. It has
+/// already resigned. A follower waits only if the archiver has reported that the whole cluster is stopping.
 pub async fn wait_until_drained(pilot: &Pilot) {
-    let is_draining = pilot
-        .state
-        .borrow()
-        .archive
-        .as_ref()
-        .is_some_and(|it| it.draining);
-    let Some(directory) = directory(pilot).filter(|_| is_draining) else {
-        return;
-    };
-    let drained = async {
-        loop {
-            let directory = directory.clone();
-            let left = disk::apart(move || segments(&directory))
-                .await
-                .unwrap_or_default();
-            // The archiver reports after it has marked the segments that it took.
-            let seen = pilot.state.borrow().archive_reports;
-            pilot.until(|state| state.archive_reports > seen).await;
-            if left.is_empty() {
-                return;
-            }
+    pilot.update(|state| {
+        let is_current = state.log.is_some_and(|log| log.state == LogState::Current);
+        let is_stopping =
+            state.log.is_some() && state.archive.as_ref().is_some_and(|it| it.draining);
+        if is_stopping || is_current && state.led_until.is_some() {
+            let exit = state.engine.last_exit.as_ref();
+            let is_clean = exit.is_some_and(|exit| exit.code == Some(0));
+            let complete_until = state.led_until.filter(|_| is_clean);
+            state.log_tail = Some(LogTail { complete_until });
         }
-    };
+    });
+    let drained = pilot.until(|state| state.log_tail.is_none());
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         log::event(
             log::Level::Error,

@@ -139,6 +139,9 @@ impl Pilot {
         });
         let listeners = Some(&state.session.listeners).filter(|_| state.is_running());
         let mut pending_restart = spool::pending_restart(&state);
+        if state.session.accounts_need_restart {
+            pending_restart.push("accounts".to_owned());
+        }
         if let (Some(listeners), Some(manifest), Some(held)) = (listeners, manifest, &state.view) {
             let wanted = Listeners::of(&held.view, &self.member.id, manifest);
             pending_restart.extend(listeners.pending_restart(&wanted, manifest));

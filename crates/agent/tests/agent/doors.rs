@@ -253,3 +253,17 @@ fn a_step_of_a_rotation_counts_when_its_files_are_there_and_the_engine_has_them(
     member.behave("rotate-secret", "exit 0");
     member.wait("it is done", || error() == Some(None));
 }
+
+#[test]
+fn revoked_access_that_outlives_the_verb_requests_a_restart() {
+    let member = member();
+    for (generation, user, is_required) in [(3, "first", true), (4, "second", false)] {
+        let result = json!({"output": {"restartRequired": is_required}});
+        member.behave("account", &format!("result '{result}'; exit 0"));
+        member.show(&with_doors(&member, generation, "first", i64::MAX, &[user]));
+        member.wait("the pending restart", || {
+            let keys = member.status().config.pending_restart;
+            keys.iter().any(|key| key == "accounts") == is_required
+        });
+    }
+}

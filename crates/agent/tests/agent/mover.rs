@@ -7,6 +7,7 @@ use backlot_standard::layout::names;
 use backlot_standard::operation::Act;
 use backlot_standard::verb::Verb;
 use base64::Engine as _;
+use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 
 use crate::client::{Answer, Client};
@@ -189,4 +190,44 @@ fn a_spool_comes_with_a_start_and_goes_when_nobody_wants_it() {
     member.show(&view(4, true));
     member.wait("no spool", || state().is_none());
     assert!(!member.path("data/spool").exists());
+}
+
+/// Starts a member whose log was archived `age` seconds ago.
+fn archived_member(is_leader: bool, age: u64) -> (TestMember, Client) {
+    let (mut member, mover) = member();
+    let role = json!({"output": {"role": if is_leader { "leader" } else { "follower" }, "writable": is_leader}});
+    member.behave("role", &format!("result '{role}'; exit 0"));
+    member.start_founded();
+    let mut wanted = view(3, true);
+    wanted.log_archive = true;
+    member.show(&wanted);
+    member.operate(&operation("restart", Act::Restart));
+    member.wait("a role", || member.status().role.is_some());
+    let until = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
+    mover
+        .request("PUT", "/v1/log", "", until.to_string().as_bytes())
+        .unwrap();
+    (member, mover)
+}
+
+#[test]
+fn a_terminated_leader_serves_its_spool_until_the_archiver_has_the_tail() {
+    let (mut member, mover) = archived_member(true, 0);
+    std::fs::write(member.path("data/spool/0001"), "last").unwrap();
+    kill(member.keeper(), Signal::SIGTERM).unwrap();
+    let tail = mover.get("/v1/log-tail").unwrap().json();
+    assert!(tail["completeUntil"].is_i64(), "{tail} {}", member.log());
+    assert_eq!(mover.get("/v1/log/0001").unwrap().body, "last");
+    drop(mover.request("DELETE", "/v1/log-tail", "", b""));
+    assert_eq!(member.exit_code(), Some(0));
+    assert!(!member.log().contains("did not confirm"));
+}
+
+#[test]
+fn neither_a_follower_nor_a_broken_archive_delays_the_exit() {
+    for (is_leader, age) in [(false, 0), (true, 3600)] {
+        let (mut member, _) = archived_member(is_leader, age);
+        assert_eq!(member.terminate(), Some(0));
+        assert!(!member.log().contains("did not confirm"));
+    }
 }

@@ -6,13 +6,14 @@ use backlot_api::job::Task;
 use backlot_api::{Database, Shared};
 use backlot_standard::request::MemberState;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt;
 
 use super::mover::{self, Mover, Work};
 use super::stores::Offers;
 use super::{Act, wants_archive};
 use crate::snapshot::{OperatorFacts, belongs_to};
+use crate::stopping::final_archive::TIMEOUT;
 pub use crate::stopping::final_archive::is_served;
 use crate::{names, pods};
 
@@ -38,6 +39,7 @@ pub fn wanted(
             &clusters,
             store.spec.place(),
             &store.spec.secret,
+            store.spec.per_namespace_credentials,
             &store.spec.quota,
             &operator.agent_image,
         );
@@ -87,12 +89,54 @@ pub fn defer_replacement(
                     .iter()
                     .any(|pod| is_terminating(pod) && belongs_to(pod, &cluster.uid))
         });
-        let running = archivers
-            .iter()
-            .find(|pod| pod.name_any() == archiver.name && !mover::is_pending(pod));
-        if is_draining && let Some(job) = running.and_then(|pod| mover::job_of(pod)) {
-            job.clone_into(&mut archiver.job);
+        if is_draining {
+            keep_running(archiver, archivers);
         }
+    }
+}
+
+/// Keeps a running archiver while Kubernetes deletes a namespace, or a Database with `--cascade=foreground`. The
+/// Services and Secrets are deleted with the pods, so a new archiver could not reach the members.
+pub fn keep_during_cascade(
+    wanted: &mut [Mover],
+    archivers: &[Shared<Pod>],
+    databases: &[Shared<Database>],
+    namespaces: &[Shared<Namespace>],
+    now: Timestamp,
+) {
+    let is_cascading = |database: &&Shared<Database>| {
+        let deleted = database.metadata.deletion_timestamp.as_ref();
+        deleted.is_some_and(|at| now.duration_since(at.0) < TIMEOUT)
+            && database
+                .finalizers()
+                .iter()
+                .any(|it| it == "foregroundDeletion")
+    };
+    let affected: Vec<_> = namespaces
+        .iter()
+        .filter(|it| it.metadata.deletion_timestamp.is_some())
+        .map(ResourceExt::name_any)
+        .chain(
+            databases
+                .iter()
+                .filter(is_cascading)
+                .filter_map(ResourceExt::namespace),
+        )
+        .collect();
+    for archiver in wanted
+        .iter_mut()
+        .filter(|it| affected.contains(&it.namespace))
+    {
+        keep_running(archiver, archivers);
+    }
+}
+
+fn keep_running(archiver: &mut Mover, pods: &[Shared<Pod>]) {
+    let running = pods
+        .iter()
+        .find(|pod| pod.name_any() == archiver.name && !mover::is_pending(pod));
+    if let Some(job) = running.and_then(|pod| mover::job_of(pod)) {
+        job.clone_into(&mut archiver.job);
     }
 }
 

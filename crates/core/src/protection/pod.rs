@@ -16,7 +16,7 @@ use crate::snapshot::OperatorFacts;
 /// The user of the operator's image.
 const USER: u32 = 65532;
 
-/// ServiceAccount of movers whose store knows them by it; the chart makes it.
+/// Prefix of the ServiceAccounts for workload identity. Administrators create them.
 const ACCOUNT: &str = "backlot-mover";
 /// Where a mask finds its binding, `db`, by the Service Binding specification.
 const BINDINGS: &str = "/bindings";
@@ -26,7 +26,13 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
     let secret = format!("{}-{number}", mover.job);
     let job = json!({"secret": {"name": secret}});
     let spec = match &mover.work {
-        Work::Task(task) => spec(&mover.store, task, job, &operator.agent_image),
+        Work::Task(task) => spec(
+            &mover.store,
+            &mover.namespace,
+            task,
+            job,
+            &operator.agent_image,
+        ),
         Work::Mask(mask, _) => mask_spec(mask, &job),
     };
     let mut body = json!({
@@ -55,7 +61,7 @@ pub fn listing_pod(
     let (place, task) = (store.spec.place(), Task::List(namespace));
     let from = json!({"fieldPath": format!("metadata.annotations['{JOB}']")});
     let source = json!({"downwardAPI": {"items": [{"path": job::JOB, "fieldRef": from}]}});
-    let spec = spec(store, &task, source, image);
+    let spec = spec(store, "", &task, source, image);
     let job = Job {
         place,
         task,
@@ -78,7 +84,16 @@ fn complete(body: Value, platform: &Platform) -> Value {
     })
 }
 
-fn spec(store: &BackupStore, task: &Task, job: Value, image: &str) -> Value {
+/// `namespace` is the tenant that the mover works for. It is empty for probes and listings, which contact no member.
+fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &str) -> Value {
+    // Names of stores and namespaces have no dots, so these names are unambiguous.
+    let tenant = if store.spec.per_namespace_credentials && !namespace.is_empty() {
+        format!(".{namespace}")
+    } else {
+        String::new()
+    };
+    let account = format!("{ACCOUNT}.{}{tenant}", store.name_any());
+    let secret = format!("{}{tenant}", store.spec.secret);
     let (store, place) = (&store.spec, store.spec.place());
     let is_archiver = matches!(task, Task::Archive(_));
     let only_reads = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
@@ -90,7 +105,7 @@ fn spec(store: &BackupStore, task: &Task, job: Value, image: &str) -> Value {
     let mut sources = vec![job];
     // Without items it would be the whole Secret.
     if !items.is_empty() {
-        sources.push(json!({"secret": {"name": store.secret, "items": items, "optional": true}}));
+        sources.push(json!({"secret": {"name": secret, "items": items, "optional": true}}));
     }
     let audience = place.audience();
     let token =
@@ -115,7 +130,7 @@ fn spec(store: &BackupStore, task: &Task, job: Value, image: &str) -> Value {
         "volumeMounts": mounts,
     });
     let mut spec = confined(container, &volumes);
-    spec["serviceAccountName"] = json!(audience.map(|_| ACCOUNT));
+    spec["serviceAccountName"] = json!(audience.map(|_| account));
     if is_archiver {
         spec["activeDeadlineSeconds"] = Value::Null;
     }
@@ -155,42 +170,4 @@ fn confined(mut container: Value, volumes: &[Value]) -> Value {
         "containers": [container],
         "volumes": volumes,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn sources(place: &Value, task: &Task) -> Value {
-        let store =
-            json!({"metadata": {}, "spec": {"s3": place, "secret": "vault", "namespaces": {}}});
-        let spec = spec(
-            &serde_json::from_value(store).unwrap(),
-            task,
-            json!("job"),
-            "image",
-        );
-        json!([
-            spec["serviceAccountName"],
-            spec["volumes"][0]["projected"]["sources"]
-        ])
-    }
-
-    #[test]
-    fn a_mover_gets_what_opens_its_store_and_never_the_password() {
-        let task = Task::Archive(vec![]);
-        let keys = sources(&json!({"bucket": "one"}), &task).to_string();
-        assert!(
-            keys.starts_with("[null") && keys.contains("accessKeyId") && !keys.contains(PASSWORD)
-        );
-        let token =
-            json!({"serviceAccountToken": {"audience": "sts.amazonaws.com", "path": job::TOKEN}});
-        assert_eq!(
-            sources(
-                &json!({"bucket": "one", "identity": {"role": "keeper"}}),
-                &task
-            ),
-            json!([ACCOUNT, ["job", token]])
-        );
-    }
 }

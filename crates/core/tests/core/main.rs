@@ -20,6 +20,7 @@ mod incidents;
 mod keeping;
 mod laws;
 mod linked;
+mod mover_pods;
 mod moving;
 mod network;
 mod observed;

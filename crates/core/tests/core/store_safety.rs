@@ -253,3 +253,48 @@ fn an_archiver_is_not_replaced_while_members_shut_down() {
         assert_eq!(archiver::acts(wanted, &pods).is_empty(), stays);
     }
 }
+
+#[test]
+fn an_archiver_is_not_replaced_during_a_cascading_deletion() {
+    for (finalizer, is_namespace_deleted, stays) in [
+        ("foregroundDeletion", false, true),
+        (labels::FINALIZER, true, true),
+        (labels::FINALIZER, false, false),
+    ] {
+        let mut scene = protected();
+        scene.world.database.metadata.deletion_timestamp = Some(scene.now.into());
+        scene.world.database.metadata.finalizers = Some(vec![finalizer.to_owned()]);
+        let databases = [scene.world.database.clone().into()];
+        let mut wanted = archiver::wanted(&databases, scene.offers(), &scene.snapshot().operator);
+        let metadata = json!({"name": wanted[0].name, "labels": {labels::JOB: "archive-earlier"}});
+        let pods = [read(
+            json!({"metadata": metadata, "status": {"phase": "Running"}}),
+        )];
+        let deleted = is_namespace_deleted.then_some(scene.now);
+        let namespaces = [read(
+            json!({"metadata": {"name": wanted[0].namespace, "deletionTimestamp": deleted}}),
+        )];
+        archiver::keep_during_cascade(&mut wanted, &pods, &databases, &namespaces, scene.now);
+        assert_eq!(archiver::acts(wanted, &pods).is_empty(), stays);
+    }
+}
+
+#[test]
+fn a_deleted_database_without_its_secret_outlives_its_pods() {
+    let mut scene = protected();
+    let deleted = Some(scene.now.into());
+    scene.world.objects.secret = None;
+    scene.world.database.spec.deletion_policy = read(json!("Retain"));
+    scene.world.database.metadata.finalizers = Some(vec![labels::FINALIZER.to_owned()]);
+    for pod in &mut scene.world.objects.pods {
+        pod.metadata.deletion_timestamp.clone_from(&deleted);
+    }
+    scene.world.database.metadata.deletion_timestamp = deleted;
+    let plan = scene.world.step().plan;
+    assert!(
+        plan.activities
+            .iter()
+            .any(|it| it.message.contains("stop first")),
+        "{plan:?}"
+    );
+}

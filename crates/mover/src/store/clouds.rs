@@ -20,8 +20,11 @@ use super::http::Client;
 /// An entry of the store's Secret, which lies as a file in `folder`.
 pub fn credential(folder: &Path, name: &str) -> Result<String> {
     let text = std::fs::read_to_string(folder.join(name));
-    let missing =
-        || format!("the Secret that the BackupStore names is missing, or has no `{name}`");
+    let missing = || {
+        format!(
+            "the Secret that the BackupStore names is missing, or has no `{name}` (with perNamespaceCredentials, check SECRET.NAMESPACE)"
+        )
+    };
     let text = text.ok().with_context(missing)?;
     Ok(text.trim_ascii().to_owned())
 }

@@ -3,12 +3,13 @@
 use backlot_mover::audit::Audit;
 use backlot_mover::search::read_segment;
 use backlot_mover::{Surroundings as _, archive};
+use backlot_standard::backup::LogTail;
 use jiff::Timestamp;
 use serde_json::json;
 
 use crate::damage::{corrupt, delete, files};
 use crate::logs::{led, log, round, write};
-use crate::world::World;
+use crate::world::{Fault, World};
 
 /// Takes a backup at segment `10-E` and archives `later`. Returns the time of a mark between the two.
 fn archived(later: &[&str]) -> (World, Timestamp) {
@@ -125,12 +126,11 @@ fn a_standalone_recovery_can_tell_a_gap_from_the_end() {
 #[test]
 fn the_segment_that_a_shutdown_writes_is_restored() {
     let (world, _) = archived(&[]);
-    let last = round(&world, None).unwrap();
     world.members[1].held().leads = false;
     write(&world, "10-F");
     write(&world, "2.history");
-    let site = world.site(&world.cluster()).unwrap();
-    archive::store_tail(&site, &world.members[1], &last, || world.now()).unwrap();
+    world.members[1].held().tail = Some(LogTail::default());
+    archive::store_tail(&world.cluster(), &world.members[1], &world).unwrap();
     assert_eq!(
         world.restore(json!({})).unwrap().pop().unwrap().0["segment"],
         "10-F"
@@ -200,4 +200,28 @@ fn the_audit_reports_that_no_backup_is_left() {
     let report = audit.check(&site, world.now()).unwrap();
     assert_eq!(report.newest_backup, None);
     assert_eq!(report.checked_at, Some(world.now().as_second()));
+}
+
+#[test]
+fn an_unannounced_shutdown_just_after_a_backup_loses_no_segment() {
+    let (world, _) = archived(&[]);
+    world.pause(std::time::Duration::from_secs(5));
+    world.back_up("second", 5).unwrap();
+    write(&world, "10-F");
+    let leader = &world.members[1];
+    leader.held().tail = Some(LogTail {
+        complete_until: Some(i64::MAX),
+    });
+    world.faulty.set(Fault::FullAt(0));
+    let error = archive::store_tail(&world.cluster(), leader, &world).unwrap_err();
+    assert!(format!("{error:#}").contains("cannot be written"));
+    assert!(leader.held().tail.is_some());
+
+    world.faulty.set(Fault::None);
+    archive::store_tail(&world.cluster(), leader, &world).unwrap();
+    assert_eq!(leader.held().tail, None);
+    let (end, _) = world.restore(json!({})).unwrap().pop().unwrap();
+    assert_eq!(end["segment"], "10-F");
+    let mark = log(&world).marks(0).unwrap().pop().unwrap();
+    assert_eq!(mark.time, world.now().as_second());
 }

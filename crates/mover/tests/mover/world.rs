@@ -12,7 +12,7 @@ use backlot_api::job::{Choice, Cluster, Order, Outcome};
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
 use backlot_mover::{Site, Surroundings};
-use backlot_standard::backup::ArchiveReport;
+use backlot_standard::backup::{ArchiveReport, LogTail};
 use backlot_standard::verb::Verb;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -51,6 +51,7 @@ pub struct Held {
     pub last: Option<String>,
     pub rollover: Option<u64>,
     pub spool: BTreeMap<String, Vec<u8>>,
+    pub tail: Option<LogTail>,
     pub confirmed: Option<i64>,
     /// Whole parts of a restore, with their parameters.
     pub given: Vec<(Value, Vec<u8>)>,
@@ -157,6 +158,15 @@ impl Member for Fake {
 
     fn report(&self, _: &ArchiveReport) -> Result<()> {
         self.reach().map(drop)
+    }
+
+    fn wait_for_tail(&self) -> Result<Option<LogTail>> {
+        Ok(self.reach()?.tail)
+    }
+
+    fn acknowledge_tail(&self) -> Result<()> {
+        self.reach()?.tail = None;
+        Ok(())
     }
 
     fn confirm(&self, until: i64) -> Result<()> {

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use backlot_standard::backup::{
-    DATA_PATH, LOG_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, is_segment_name,
+    DATA_PATH, LOG_PATH, LOG_TAIL_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, is_segment_name,
 };
 use backlot_standard::request::Reason;
 use backlot_standard::result::Exit;
@@ -52,6 +52,13 @@ pub async fn answer(pilot: Rc<Pilot>, request: Request<Incoming>) -> Response<Bo
     let verb = path.strip_prefix(DATA_PATH).and_then(Verb::from_name);
     let answered = match (verb, path.strip_prefix(LOG_PATH)) {
         (Some(verb), _) if request.method() == Method::POST => data(pilot, verb, request).await,
+        _ if path == LOG_TAIL_PATH && request.method() == Method::GET => {
+            Ok(json(StatusCode::OK, &spool::wait_for_tail(&pilot).await))
+        }
+        _ if path == LOG_TAIL_PATH && request.method() == Method::DELETE => {
+            pilot.update(|state| state.log_tail = None);
+            Ok(json(StatusCode::OK, &()))
+        }
         (None, Some(rest)) => log(&pilot, rest, request).await,
         _ => return error(StatusCode::FORBIDDEN, "this is nothing for a mover"),
     };
@@ -264,10 +271,7 @@ async fn log(pilot: &Pilot, rest: &str, request: Request<Incoming>) -> io::Resul
             Err(response) => return Ok(response),
         },
         (Method::POST, None) if rest.is_empty() => match body(request).await {
-            Ok(report) => pilot.update(|state| {
-                state.archive = Some(report);
-                state.archive_reports += 1;
-            }),
+            Ok(report) => pilot.update(|state| state.archive = Some(report)),
             Err(response) => return Ok(response),
         },
         (Method::GET, Some(file)) => {

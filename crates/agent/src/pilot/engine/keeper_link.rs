@@ -170,7 +170,13 @@ fn hear(pilot: &Rc<Pilot>, message: ToPilot) {
         ToPilot::Exited(ended) => note_end(pilot, ended),
         ToPilot::Terminate => {
             log::event(Level::Info, "the container is to end", &[]);
-            pilot.update(|state| state.terminating = true);
+            pilot.update(|state| {
+                state.terminating = true;
+                let is_writable = state.role.as_ref().is_some_and(|role| role.value.writable);
+                if is_writable || state.leads && state.session.has_led {
+                    state.led_until.get_or_insert_with(log::unix_seconds);
+                }
+            });
             for lane in [Lane::Lifecycle, Lane::Data, Lane::Election] {
                 pilot.lanes.cancel(lane);
             }

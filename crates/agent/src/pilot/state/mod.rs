@@ -83,8 +83,10 @@ pub struct State {
     pub raised_memory: u64,
     /// The archiver's latest report.
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
-    /// Number of reports received.
-    pub archive_reports: u64,
+    /// Unix seconds at which the container was terminated, if this member was the leader then.
+    pub led_until: Option<i64>,
+    /// Set while the exit waits for the archiver.
+    pub log_tail: Option<backlot_standard::backup::LogTail>,
     /// The spool, while there is one.
     pub log: Option<LogStatus>,
     /// Whether others still take this member for their leader.
@@ -250,6 +252,8 @@ pub struct Session {
     pub tls: Option<AppliedTls>,
     /// What `account` has done last.
     pub accounts: Option<AppliedAccounts>,
+    /// Only a restart ends the access that `account` has revoked.
+    pub accounts_need_restart: bool,
     /// An object was changed since.
     pub are_accounts_stale: bool,
     /// The step of a rotation that was tried last.

@@ -95,6 +95,7 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
     let told = |why: &str| secrets::told(why, &pilot.settings.paths.secrets());
     let applied = match outcome.output::<AccountOutput>() {
         Ok(output) => {
+            pilot.update_session(|session| session.accounts_need_restart = output.restart_required);
             let why = |name: &String| Some((name.clone(), told(output.refused.get(name)?)));
             let refused = wanted.digests.keys().filter_map(why).collect();
             AppliedAccounts {
