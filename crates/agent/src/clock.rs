@@ -9,3 +9,8 @@ pub fn now_ms() -> u64 {
             + u64::try_from(time.tv_nsec()).unwrap_or(0) / 1_000_000
     })
 }
+
+/// Wall-clock time. It can go back, so no deadline may use it.
+pub fn unix_seconds() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs())
+}

@@ -12,6 +12,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
 
+use crate::log::{self, Level};
+
 /// Every process below `root` (without it), zombies left out, without the trees of `except`.
 pub fn descendants(root: Pid, except: &[Pid]) -> Vec<Pid> {
     let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
@@ -139,10 +141,16 @@ pub fn has_active_thread(root: Pid) -> bool {
 ///
 /// Priorities only rank the processes of one cgroup, so the container's share of the node is unchanged. Outside a
 /// member's container that does not hold, and nothing is changed.
+///
+/// A failure is only logged, because an engine at normal priority is better than none.
 pub fn lower_priority() {
     let init = std::fs::read_to_string("/proc/1/cmdline").unwrap_or_default();
-    if init.split('\0').nth(1) == Some("keeper") {
-        let _ = rustix::process::setpriority_process(None, 19);
+    if init.split('\0').nth(1) == Some("keeper")
+        && let Err(error) = rustix::process::setpriority_process(None, 19)
+    {
+        let message = "cannot lower the CPU priority, so heavy load may cause a failover. \
+                       Allow setpriority in the pod's security profile";
+        log::event(Level::Warn, message, &[("error", &error)]);
     }
 }
 

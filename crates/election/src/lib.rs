@@ -47,5 +47,5 @@ pub type Millis = u64;
 /// Number of an election, from 1. An epoch has at most one leader.
 pub type Epoch = u64;
 
-/// By how much epochs rise when a lost majority is given up.
+/// The minimum distance between the epochs of two histories. A recovery or a seed starts a new history.
 const RECOVERY: Epoch = 1 << 20;

@@ -48,14 +48,22 @@ impl Stored {
     #[must_use]
     pub fn refounded(&self, member: MemberId, durability: Durability, lease: Millis) -> Self {
         // Beyond elections that it has not heard of.
-        Self::alone_since(self.promised.epoch + 1000, member, durability, lease)
+        Self::alone_since(self.promised.epoch + RECOVERY, member, durability, lease)
     }
 
     /// Like [`Self::refounded`], on an administrator's order. The new term is far beyond `newest_term`, so elections
-    /// among members that are cut off cannot overtake it.
+    /// among members that are cut off cannot overtake it. It also grows with `unix_seconds`, so it outranks earlier
+    /// recoveries that neither this member nor the operator knows of.
     #[must_use]
-    pub fn forced(&self, member: MemberId, newest_term: Epoch, lease: Millis) -> Self {
-        let epoch = self.promised.epoch.max(newest_term) + RECOVERY;
+    pub fn forced(
+        &self,
+        member: MemberId,
+        newest_term: Epoch,
+        unix_seconds: u64,
+        lease: Millis,
+    ) -> Self {
+        let known = self.promised.epoch.max(newest_term);
+        let epoch = (known + RECOVERY).max(unix_seconds * RECOVERY);
         let durability = self
             .register
             .as_ref()
@@ -277,6 +285,7 @@ impl Participant {
             Input::Recover { voters } => self.recover(voters, now, out),
             Input::Message { from, message } => self.receive(from, message, now, out),
         }
+        self.suspend_rebuild_if_due(now);
         match self.role {
             Role::Follower => self.follow(now, out),
             Role::Asking(_) => self.ask(now, out),
@@ -287,6 +296,9 @@ impl Participant {
     }
 
     fn receive(&mut self, from: MemberId, message: Message, now: Millis, out: &mut Effects) {
+        if self.is_from_replaced_history(&message) {
+            return;
+        }
         match message {
             Message::PreVote { version } => self.on_pre_vote(from, version, now, out),
             Message::PreVoteGranted { promised } => {
@@ -333,7 +345,9 @@ impl Participant {
     pub fn wake_at(&self) -> Millis {
         match &self.role {
             Role::Leader(leadership) => leadership.wake_at().min(self.writable_until()),
-            Role::Candidate(_) | Role::Asking(_) | Role::Follower => self.stand_at,
+            Role::Candidate(_) | Role::Asking(_) | Role::Follower => self
+                .stand_at
+                .min(self.rebuild_deadline().unwrap_or(Millis::MAX)),
         }
     }
 

@@ -8,6 +8,9 @@ use crate::{
     Promise, RECOVERY, Register, Replica, Stored, Version, Voters,
 };
 
+/// How long a rebuild waits for a leader whose lease has expired.
+const REBUILD_SOURCE_TIMEOUT: Millis = 30_000;
+
 impl Participant {
     pub(crate) fn on_pre_vote(
         &self,
@@ -125,12 +128,43 @@ impl Participant {
         newest.is_some() && self.engine.copied_in == newest
     }
 
-    /// Whether a recovery has replaced the leader of `term`. That leader may still have a majority of the old voters.
-    /// It gets no refusal, which would make it renew above the recovery; the new leader's heartbeat deposes it.
-    fn predates_recovery(&self, term: Epoch) -> bool {
+    /// When a running rebuild is suspended, unless a heartbeat arrives first.
+    pub(crate) fn rebuild_deadline(&self) -> Option<Millis> {
+        matches!(self.order.1, Order::Follow { rebuild: true, .. })
+            .then(|| self.lease.until + REBUILD_SOURCE_TIMEOUT)
+    }
+
+    /// Stops waiting for a copy from a lost leader. If the old data is intact, the engine starts with it, and a forced
+    /// recovery can choose this member. The next heartbeat resumes the rebuild.
+    pub(crate) fn suspend_rebuild_if_due(&mut self, now: Millis) {
+        if self.rebuild_deadline().is_some_and(|due| now >= due) {
+            self.heard = None;
+            self.give_order(Order::Fence);
+        }
+    }
+
+    /// Whether `message` is a request from a history that a recovery has replaced. It must get no answer: the sender
+    /// may still have a majority of the old voters, and would use the answer's epoch to overtake the recovery.
+    /// The sender learns that epoch from the new leader's heartbeat, which also takes away its vote.
+    pub(crate) fn is_from_replaced_history(&self, message: &Message) -> bool {
+        let epoch = match message {
+            Message::Heartbeat(heartbeat) => heartbeat.register.term,
+            Message::PreVote {
+                version: (epoch, _),
+            }
+            | Message::Prepare { epoch, .. } => *epoch,
+            Message::PreVoteGranted { .. }
+            | Message::Promise(_)
+            | Message::HeartbeatAck(_)
+            | Message::ExtendLease { .. }
+            | Message::LeaseExtended { .. }
+            | Message::VotePending { .. }
+            | Message::Refused { .. }
+            | Message::Resign { .. } => return false,
+        };
         // Half the jump allows for elections among the members that were cut off.
         self.register()
-            .is_some_and(|own| own.term.saturating_sub(term) > RECOVERY / 2)
+            .is_some_and(|own| own.term.saturating_sub(epoch) > RECOVERY / 2)
     }
 
     pub(crate) fn on_heartbeat(
@@ -145,7 +179,7 @@ impl Participant {
             to,
         } = self.stored.promised;
         let register = &heartbeat.register;
-        if register.leader != from || self.predates_recovery(register.term) {
+        if register.leader != from {
             return;
         }
         if register.epoch < promised {

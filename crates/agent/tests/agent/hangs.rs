@@ -139,3 +139,31 @@ fn a_forced_member_leads_without_a_majority_a_position_or_its_votes() {
         assert!(takes_writes(&group.members[2]));
     }
 }
+
+#[test]
+fn a_forced_recovery_reports_that_it_cannot_replace_a_truncated_state() {
+    let mut group = Group::start_with(1);
+    let mut force = operation("force", Act::Verb(Verb::Recover));
+    force
+        .params
+        .insert("forceAfterTerm".to_owned(), group.term().into());
+    let body = serde_json::to_vec(&force).unwrap();
+    let member = &mut group.members[0];
+    member.kill();
+    std::fs::write(member.path("data/.backlot/election"), "").unwrap();
+    let obstacle = member.path("data/.backlot/.election.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    member.start();
+    member.wait_blocked("ElectionStateLost");
+    let request = || drop(member.operator.request("POST", "/v1/operations", "", &body));
+    member.wait("the write error is reported", || {
+        request();
+        let blocked = member.status().blocked;
+        blocked.is_some_and(|it| it.message.contains("the forced recovery failed"))
+    });
+    std::fs::remove_dir(obstacle).unwrap();
+    member.wait("it accepts writes", || {
+        request();
+        takes_writes(member)
+    });
+}

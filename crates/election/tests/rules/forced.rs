@@ -2,9 +2,21 @@
 
 use super::*;
 
-/// Member 2, whose engine runs but is not promoted yet.
+/// Unix time of the recovery.
+const FORCED_AT: u64 = 1_800_000_000;
+
 fn forced() -> Member {
-    let mut member = Member::start(2, stored(voters(3)).forced(id(2), 5, LEASE));
+    forced_at(2, FORCED_AT)
+}
+
+fn forced_at(ordinal: u16, unix_seconds: u64) -> Member {
+    let state = stored(voters(3)).forced(id(ordinal), 5, unix_seconds, LEASE);
+    sole_voter(ordinal, state)
+}
+
+/// A member whose engine runs but is not promoted yet.
+fn sole_voter(ordinal: u16, state: Stored) -> Member {
+    let mut member = Member::start(ordinal, state);
     let engine = Engine {
         running: true,
         ..Engine::default()
@@ -36,18 +48,7 @@ fn no_copy_is_replaced_before_the_forced_leader_is_writable() {
 
 #[test]
 fn a_returning_leader_follows_even_if_its_heartbeat_arrives_first() {
-    let (mut former, mut chosen) = (leader(3), forced());
-    let heartbeat = next_heartbeat(&mut former, 2);
-    let now = heartbeat.sent;
-    for (to, answer) in chosen.hear(0, Message::Heartbeat(heartbeat), now) {
-        if to == id(0) {
-            former.hear(2, answer, now);
-        }
-    }
-    let heartbeat = next_heartbeat(&mut chosen, 0);
-    former.hear(2, Message::Heartbeat(heartbeat), now);
-    assert_eq!(former.0.writable_until(), 0);
-    assert_eq!(former.0.stored().promised.to, Some(id(2)));
+    assert_chosen_prevails(leader(3), forced());
 }
 
 #[test]
@@ -57,4 +58,103 @@ fn a_renewal_above_the_recovery_does_not_depose_the_forced_leader() {
     heartbeat.register.epoch = chosen.0.stored().promised.epoch + 1;
     chosen.hear(0, Message::Heartbeat(heartbeat), 1);
     assert!(matches!(chosen.0.order().1, Order::Lead { .. }));
+}
+
+/// Delivers a message from member 0 to member 2, and the answers back. Heartbeats of member 2 are lost.
+fn exchange(former: &mut Member, chosen: &mut Member, message: Message, now: Millis) {
+    for (to, answer) in chosen.hear(0, message, now) {
+        if to == id(0) && !matches!(answer, Message::Heartbeat(_)) {
+            former.hear(2, answer, now);
+        }
+    }
+}
+
+/// Member 0 sends its heartbeat first, and must still end up following member 2.
+fn assert_chosen_prevails(mut former: Member, mut chosen: Member) {
+    let heartbeat = next_heartbeat(&mut former, 2);
+    let now = heartbeat.sent;
+    exchange(&mut former, &mut chosen, Message::Heartbeat(heartbeat), now);
+    assert!(matches!(chosen.0.order().1, Order::Lead { .. }), "deposed");
+    former.hear(2, Message::Heartbeat(next_heartbeat(&mut chosen, 0)), now);
+    assert_eq!(former.0.writable_until(), 0);
+    assert_eq!(former.0.stored().promised.to, Some(id(2)));
+}
+
+/// Restarts member 0, which wins an election with the vote of member 1.
+fn reelected(state: Stored) -> Member {
+    let mut member = Member::start(0, state.clone());
+    let now = member.0.wake_at();
+    member.step(Input::Tick, now);
+    member.hear(1, Message::PreVoteGranted { promised: 6 }, now);
+    let vote = Promise {
+        epoch: member.0.stored().promised.epoch,
+        position: Some(state.chain.position(10)),
+        register: state.register,
+        given_up: None,
+    };
+    member.hear(1, Message::Promise(vote), now);
+    member.answer(1, now, Replica::InSync);
+    member.step(wants(voters(3), Durability::Quorum), now);
+    member
+}
+
+#[test]
+fn a_late_vote_request_does_not_let_the_old_majority_overtake_the_recovery() {
+    let (mut former, mut chosen) = (leader(3), forced());
+    let (now, claim) = (former.0.wake_at(), Claim::LeaseOver);
+    exchange(
+        &mut former,
+        &mut chosen,
+        Message::Prepare { epoch: 6, claim },
+        now,
+    );
+    assert_chosen_prevails(reelected(former.0.stored().clone()), chosen);
+}
+
+#[test]
+fn a_forced_recovery_outranks_an_unreported_quorum_recovery() {
+    let mut former = Member::start(0, stored(voters(3)));
+    former.step(Input::Recover { voters: voters(2) }, 0);
+    assert_chosen_prevails(reelected(former.0.stored().clone()), forced());
+}
+
+#[test]
+fn the_later_of_two_forced_recoveries_prevails() {
+    assert_chosen_prevails(forced_at(0, FORCED_AT - 1), forced());
+}
+
+#[test]
+fn a_forced_recovery_outranks_known_terms_even_if_the_clock_is_wrong() {
+    assert_chosen_prevails(leader(3), forced_at(2, 0));
+}
+
+#[test]
+fn the_previous_leader_cannot_undo_a_seed() {
+    let seeded = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
+    assert_chosen_prevails(leader(3), sole_voter(2, seeded));
+}
+
+#[test]
+fn a_rebuild_is_suspended_while_its_source_is_lost() {
+    let (mut member, mut chosen) = (Member::start(1, stored(voters(3))), forced());
+    chosen.step(Input::Tick, 0);
+    member.step(Input::Tick, 0);
+    let is_rebuilding = |it: &Member| matches!(it.0.order().1, Order::Follow { rebuild: true, .. });
+    let mut heartbeat = || Input::Message {
+        from: id(2),
+        message: Message::Heartbeat(next_heartbeat(&mut chosen, 1)),
+    };
+    member.0.step(heartbeat(), 0);
+    member.0.step(Input::Tick, 5 * LEASE);
+    assert!(is_rebuilding(&member), "a short silence cancels no copy");
+    let due = member.0.wake_at();
+    assert!(
+        due < 60_000,
+        "the engine stays stopped, so it cannot be forced"
+    );
+    member.0.step(Input::Tick, due);
+    assert_eq!(member.0.order().1, &Order::Fence);
+    member.step(Input::Tick, due);
+    member.0.step(heartbeat(), due);
+    assert!(is_rebuilding(&member));
 }

@@ -102,7 +102,9 @@ fn lock(file: File) -> Result<Arc<File>, StateError> {
 
 fn read(file: &File) -> Result<(Stored, u64), StateError> {
     let mut bytes = vec![0; 2 * SLOT];
-    file.read_exact_at(&mut bytes, 0)?;
+    // A truncated file is damaged, not unreadable: the checksums decide whether a slot has survived.
+    let length = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
+    file.read_exact_at(&mut bytes[..length.min(2 * SLOT)], 0)?;
     let (first, second) = bytes.split_at(SLOT);
     Ok(decode([first, second])?)
 }

@@ -24,7 +24,7 @@ use backlot_standard::status::Blocked;
 use backlot_standard::verb::Verb;
 use tokio::sync::mpsc;
 
-use crate::clock::now_ms;
+use crate::clock::{now_ms, unix_seconds};
 use crate::log::{self, Level};
 use crate::pilot::marks::STARTED;
 use crate::pilot::peers::{Letter, Peers};
@@ -85,13 +85,27 @@ pub async fn run(pilot: Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
         tokio::time::sleep(AGAIN).await;
         start_anew("reading the election's state again");
     }
-    // Only a forced recovery replaces a lost state.
-    pilot.until(|state| state.force_after_term.is_some()).await;
-    let term = pilot.state.borrow().force_after_term.unwrap_or_default();
-    let stored = Stored::newcomer().forced(own, term, lease);
-    let directory = pilot.state_directory.clone();
-    let _ = disk::apart(move || Ok(StateFile::create(&directory, &stored))).await;
+    while let Err(error) = replace_lost_state(&pilot, own, lease).await {
+        let message = format!(
+            "the forced recovery failed: {error}. Check that the volume is writable and not full"
+        );
+        log::event(Level::Error, &message, &[]);
+        pilot.update(|state| {
+            if let Some(blocked) = &mut state.no_vote {
+                blocked.message = message;
+            }
+        });
+    }
     start_anew("reading the election's state again");
+}
+
+/// Waits for a forced recovery and stores its state. Nothing else may replace a lost state.
+async fn replace_lost_state(pilot: &Pilot, own: MemberId, lease: Millis) -> Result<(), StateError> {
+    pilot.until(|state| state.force_after_term.is_some()).await;
+    let term = pilot.state.borrow_mut().force_after_term.take();
+    let stored = Stored::newcomer().forced(own, term.unwrap_or_default(), unix_seconds(), lease);
+    let directory = pilot.state_directory.clone();
+    disk::apart(move || Ok(StateFile::create(&directory, &stored).map(drop))).await?
 }
 
 /// Opens or creates the state file. Blocks on the disk.
@@ -263,8 +277,10 @@ impl Elector {
         }
         let forced = self.pilot.state.borrow_mut().force_after_term.take();
         if let Some(term) = forced {
-            self.restart_with(self.durable.forced(self.own, term, self.lease))
-                .await?;
+            let stored = self
+                .durable
+                .forced(self.own, term, unix_seconds(), self.lease);
+            self.restart_with(stored).await?;
             self.view = View::default();
             self.publish();
             // The only voter keeps leading only if its first input reports a running engine.
