@@ -25,7 +25,7 @@ use crate::reason::{
 pub use crate::reason::{NEEDS_A_PERSON, QUOTA_EXCEEDED, REFUSED};
 use crate::snapshot::{Snapshot, belongs_to};
 use crate::stopping::{STOPPED, STOPPING};
-use crate::validate::{Refusal, Validation};
+use crate::validate::Validation;
 use crate::wanted::Wanted;
 use crate::{adoption, aside, credentials, exposure, names, origin, routes, tls, volumes};
 use members::Members;
@@ -63,7 +63,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         );
     }
     if !validation.refusals.is_empty() {
-        status.summary = Some(refused(&validation.refusals, &mut verdicts));
+        status.summary = Some(verdict::refused(&validation.refusals, &mut verdicts));
     } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
         status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
     }
@@ -145,7 +145,6 @@ fn followed(
         // Who is not well comes first; that may be why.
         it.reason != "VolumeNearlyFull" || unhealthy.is_empty() && engine.is_none()
     };
-
     let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
     let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
     let is_settled = is_up && first(ActivityKind::Working).is_none();
@@ -175,10 +174,11 @@ fn followed(
     let told = Course { work, ..course };
     let ready_now = verdict::ready(is_complete, &counts, &unhealthy, told, &available);
     let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
+    let outage = verdict::outage(snapshot, plan, &available);
     let verdicts = vec![
         ready_now,
         verdict::progressing(course),
-        verdict::degraded(is_complete, &unhealthy, course.obstacle, engine),
+        verdict::degraded(is_complete, &unhealthy, course.obstacle, engine, outage),
         available,
     ];
     let status = DatabaseStatus {
@@ -350,44 +350,6 @@ fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
         change.since.get_or_insert(Time(now));
     }
     groups
-}
-
-/// Puts a refused spec into the verdicts; answers the summary. What members do all the same is
-/// still told.
-fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
-    let reason = refusals
-        .first()
-        .map_or("SpecRefused", |refusal| refusal.reason);
-    let message = refusals
-        .iter()
-        .map(|refusal| refusal.message.as_str())
-        .collect::<Vec<_>>()
-        .join("; ");
-    // An image that is being inspected is no fault of anybody.
-    let is_waiting = refusals
-        .iter()
-        .all(|refusal| refusal.reason == "ImageNotInspected");
-    let is_at_work = verdicts
-        .iter()
-        .any(|known| known.kind == "Progressing" && known.is_true);
-    verdicts
-        .retain(|known| known.kind == "Available" || (known.kind == "Progressing" && is_at_work));
-    verdicts.insert(0, verdict("Ready", false, reason, message.clone()));
-    if is_waiting && !is_at_work {
-        verdicts.insert(1, verdict("Progressing", true, reason, message.clone()));
-    } else if !is_at_work {
-        verdicts.insert(
-            1,
-            verdict(
-                "Progressing",
-                false,
-                reason,
-                "nothing is changed until the spec is accepted",
-            ),
-        );
-    }
-    verdicts.insert(2, verdict("Degraded", !is_waiting, reason, message.clone()));
-    format!("{}: {message}", if is_waiting { "Waits" } else { REFUSED })
 }
 
 /// Status while all members are stopped, for this reason.

@@ -1,16 +1,20 @@
 //! What conditions say of a Database: each verdict with the reason that decides it.
 
-use backlot_api::database::MemberRecord;
+use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::link::LinkRole;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::ClusterHealth;
+use jiff::SignedDuration;
 
 use super::members::agent;
 use crate::build::has_leader;
 use crate::cluster;
+use crate::conditions::Conditions;
 use crate::link_record::LinkRecord;
 use crate::plan::{Activity, Plan};
+use crate::reason::REFUSED;
 use crate::snapshot::{Observed, Snapshot};
+use crate::validate::Refusal;
 use crate::wanted::Wanted;
 
 /// A condition before it has a time.
@@ -53,6 +57,10 @@ pub(super) fn engine(
     })
 }
 
+/// Reasons of `Available=False` that are never intended.
+const OUTAGES: [&str; 3] = ["NoMemberServes", "NoQuorum", "NoWritableLeader"];
+/// How long an outage may last before it is a fault. A switchover takes less.
+const OUTAGE_GRACE: SignedDuration = SignedDuration::from_secs(10);
 const FENCED: &str = "Fenced";
 const MIRROR: &str = "Mirror";
 const NOBODY: &str = "no member reports that it takes writes";
@@ -225,11 +233,39 @@ pub(super) fn progressing(course: Course<'_>) -> Verdict {
     }
 }
 
+/// `Degraded` for a Database that should serve clients and does not. `None` while it is being created, or if a restore
+/// or a link keeps clients out on purpose.
+pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> Option<Verdict> {
+    let Verdict {
+        reason, message, ..
+    } = available;
+    if !OUTAGES.contains(&reason.as_str()) || !plan.groups.iter().all(is_established) {
+        return None;
+    }
+    let previous = snapshot.database.find_condition("Available");
+    let has_lasted = previous.is_some_and(|it| {
+        it.status == "False"
+            && snapshot.now.duration_since(it.last_transition_time.0) >= OUTAGE_GRACE
+    });
+    Some(verdict("Degraded", has_lasted, reason, message))
+}
+
+/// Whether any member of the group has finished joining.
+fn is_established(group: &GroupStatus) -> bool {
+    let has_joined = |member: &MemberRecord| {
+        let mut changes = group.changes.iter();
+        member.state == MemberState::Joined
+            && !changes.any(|it| it.kind == ChangeKind::Join && it.member == member.name)
+    };
+    group.founded && group.members.iter().any(has_joined)
+}
+
 pub(super) fn degraded(
     is_complete: bool,
     unhealthy: &[String],
     obstacle: Option<&Activity>,
     engine: Option<String>,
+    outage: Option<Verdict>,
 ) -> Verdict {
     match (obstacle, unhealthy.is_empty(), engine) {
         (Some(obstacle), _, _) => verdict("Degraded", true, obstacle.reason, &obstacle.message),
@@ -238,7 +274,9 @@ pub(super) fn degraded(
         (None, true, None) if is_complete => {
             verdict("Degraded", false, "AllWell", "all members are well")
         }
-        (None, true, None) => verdict("Degraded", false, "AllWell", "nothing is wrong"),
+        (None, true, None) => {
+            outage.unwrap_or_else(|| verdict("Degraded", false, "AllWell", "nothing is wrong"))
+        }
     }
 }
 
@@ -257,4 +295,46 @@ pub(super) fn summary(
         None if ready.is_true => "Ready".to_owned(),
         None => format!("{}: {}", ready.reason, ready.message),
     }
+}
+
+/// Puts a refused spec into the verdicts; answers the summary. What members do all the same is
+/// still told.
+pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
+    let reason = refusals
+        .first()
+        .map_or("SpecRefused", |refusal| refusal.reason);
+    let message = refusals
+        .iter()
+        .map(|refusal| refusal.message.as_str())
+        .collect::<Vec<_>>()
+        .join("; ");
+    // An image that is being inspected is no fault of anybody.
+    let is_waiting = refusals
+        .iter()
+        .all(|refusal| refusal.reason == "ImageNotInspected");
+    let is_at_work = verdicts
+        .iter()
+        .any(|known| known.kind == "Progressing" && known.is_true);
+    let fault = verdicts
+        .extract_if(.., |it| is_waiting && it.kind == "Degraded" && it.is_true)
+        .next();
+    verdicts
+        .retain(|known| known.kind == "Available" || (known.kind == "Progressing" && is_at_work));
+    verdicts.insert(0, verdict("Ready", false, reason, message.clone()));
+    if is_waiting && !is_at_work {
+        verdicts.insert(1, verdict("Progressing", true, reason, message.clone()));
+    } else if !is_at_work {
+        verdicts.insert(
+            1,
+            verdict(
+                "Progressing",
+                false,
+                reason,
+                "nothing is changed until the spec is accepted",
+            ),
+        );
+    }
+    let degraded = fault.unwrap_or_else(|| verdict("Degraded", !is_waiting, reason, &message));
+    verdicts.insert(2, degraded);
+    format!("{}: {message}", if is_waiting { "Waits" } else { REFUSED })
 }

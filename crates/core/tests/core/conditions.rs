@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::world::{Shape, World};
 
-const SHAPES: [Shape; 4] = [
+pub const SHAPES: [Shape; 4] = [
     Shape::Quorum,
     Shape::Agent,
     Shape::Elected,
@@ -20,21 +20,21 @@ const SHAPES: [Shape; 4] = [
 ];
 
 /// What the report of a member is changed to.
-fn report<'a>(snapshot: &'a mut Snapshot, member: &str) -> &'a mut MemberStatus {
+pub fn report<'a>(snapshot: &'a mut Snapshot, member: &str) -> &'a mut MemberStatus {
     match snapshot.agents.get_mut(member) {
         Some(Observed::Known(status)) => status,
         other => panic!("{member}: {other:?}"),
     }
 }
 
-fn reconciled(snapshot: &Snapshot) -> DatabaseStatus {
+pub fn reconciled(snapshot: &Snapshot) -> DatabaseStatus {
     let validation = validate::validate(snapshot);
     let plan = reconcile::plan(snapshot, &validation);
     status::status(snapshot, &validation, &plan)
 }
 
 /// A condition of what was seen, as `status reason: message`.
-fn judged(snapshot: &Snapshot, kind: &str) -> String {
+pub fn judged(snapshot: &Snapshot, kind: &str) -> String {
     let status = reconciled(snapshot);
     let mut conditions = status.conditions.iter();
     let condition = conditions.find(|known| known.type_ == kind).unwrap();

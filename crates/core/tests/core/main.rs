@@ -25,6 +25,7 @@ mod moving;
 mod network;
 mod observed;
 mod ordering;
+mod outages;
 mod parts;
 mod planning;
 mod platform;
