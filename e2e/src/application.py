@@ -1,6 +1,6 @@
 """Runs an image's test/stress.py in the client pod. docs/soak.md describes that module.
 
-Commands: `run FIRST_RECORD [WORKLOAD]`, `load MEBIBYTES` and `digest`.
+Commands: `run FIRST_RECORD [WORKLOAD...]`, `load MEBIBYTES` and `digest`.
 """
 
 import os
@@ -12,7 +12,6 @@ from pathlib import Path
 import stress
 
 ACKNOWLEDGED = Path("/tmp/written")
-IN_FLIGHT = Path("/tmp/in-flight")
 STOP = Path("/tmp/stop")
 WRITE_INTERVAL_SECONDS = 0.02
 
@@ -45,23 +44,24 @@ def write_records(first):
 def repeat_workload(name):
     """Restarts the workload after each error, so that the load follows the leader."""
     workload = getattr(stress, name.replace("-", "_"))
+    in_flight = Path(f"/tmp/in-flight-{name}")
     while True:
         # The writer connects first: a workload may take all remaining connections.
         write_succeeded.clear()
         write_succeeded.wait()
         try:
             for _ in workload():
-                IN_FLIGHT.touch()
+                in_flight.touch()
                 time.sleep(1)
         except Exception as error:
             log(name, error)
-        IN_FLIGHT.unlink(missing_ok=True)
+        in_flight.unlink(missing_ok=True)
         time.sleep(1)
 
 
-def run(first, workload=None):
+def run(first, *workloads):
     threading.Thread(target=write_records, args=[int(first)], daemon=True).start()
-    if workload:
+    for workload in workloads:
         threading.Thread(target=repeat_workload, args=[workload], daemon=True).start()
     while not STOP.exists():
         time.sleep(0.1)

@@ -36,20 +36,20 @@ impl<'a> Application<'a> {
         self.0.kubectl.run_with(&command, input)
     }
 
-    /// Starts to write records from `first` on, and returns when the workload has work in flight.
-    pub fn start(&self, first: u32, workload: Option<&str>) -> Result<()> {
-        let name = workload.unwrap_or_default();
+    /// Starts to write records from `first` on, and returns when every workload has work in flight.
+    pub fn start(&self, first: u32, workloads: &[&str]) -> Result<()> {
+        let names = workloads.join(" ");
         let script = format!(
-            "rm -f /tmp/stop /tmp/in-flight; : >/tmp/written
-            flock /tmp/writing setsid {COMMAND} run {first} {name} </dev/null >/tmp/log 2>&1 &"
+            "rm -f /tmp/stop /tmp/in-flight-*; : >/tmp/written
+            flock /tmp/writing setsid {COMMAND} run {first} {names} </dev/null >/tmp/log 2>&1 &"
         );
         self.shell(&script, "")?;
-        wait_for_write(self.0)?;
-        if workload.is_some() {
-            let in_flight = || self.shell("test -e /tmp/in-flight", "").map(Some);
-            wait_for("work in flight", TIMEOUT, in_flight)?;
-        }
-        Ok(())
+        let script = format!(
+            "until [ -s /tmp/written ]; do sleep 0.2; done
+            for name in {names}; do until [ -e /tmp/in-flight-$name ]; do sleep 0.2; done; done"
+        );
+        let in_flight = || self.shell("timeout 20 sh", &script).map(|_| Some(()));
+        wait_for("work in flight", TIMEOUT, in_flight)
     }
 
     /// Loads the data set of the workload `benchmark`.

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
@@ -80,6 +81,9 @@ def transactions():
     reader.execute("begin isolation level repeatable read; select count(*) from records")
     yield from islice(hold(nested, reader), 60)
     nested.execute("commit")
+    reader.execute("commit")
+    # The standby needs one snapshot without an overflow, and the primary logs one every 15 s.
+    time.sleep(20)
 
 
 def ddl():
@@ -90,10 +94,10 @@ def ddl():
     while True:
         session.execute("drop table if exists rebuilt")
         session.execute("create table rebuilt as select generate_series(1, 2000) n, random() r")
+        yield  # The next statement waits for the transactions of other workloads.
         session.execute("create index concurrently on rebuilt (r)")
         session.execute("alter table rebuilt alter n type bigint")
         session.execute("vacuum full rebuilt")
-        yield
 
 
 def all_connections():

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import random
+import time
 from pathlib import Path
 
 import redis
@@ -96,6 +97,11 @@ def connections():
             held[0].send_command("PING")
             held[0].read_response()
             yield
+        else:
+            # The leader closes new connections while it waits for a follower.
+            for connection in held[200:]:
+                connection.disconnect()
+            time.sleep(1)
 
 
 def cpu():

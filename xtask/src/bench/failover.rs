@@ -34,6 +34,9 @@ pub struct Arguments {
     /// Data to load first, in MiB.
     #[arg(long, default_value_t = 1024)]
     mebibytes: u32,
+    /// Do not probe for a second writable member. The probes compete with the failover for CPU time.
+    #[arg(long)]
+    timing_only: bool,
 }
 
 const NAMESPACE: &str = "failover";
@@ -103,15 +106,22 @@ fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()
         }
         let mut rounds = vec![];
         for _ in 0..arguments.rounds {
-            let round = measure_round(scene, &database, fault, next, is_loaded)
-                .with_context(|| format!("{name}\n{}", database.story()))?;
+            let round = measure_round(
+                scene,
+                &database,
+                fault,
+                next,
+                is_loaded,
+                arguments.timing_only,
+            )
+            .with_context(|| format!("{name}\n{}", database.story()))?;
             next = round.last_record + 1;
             rounds.push(round);
         }
         println!("| {} | {name} | {} |", profile.class, row(&rounds));
         ensure!(
             // Engines that elect by themselves may keep an old leader for a while, whose writes get no majority.
-            !database.has_elections()? || rounds.iter().all(|round| round.seen.writable == 1),
+            !database.has_elections()? || rounds.iter().all(|round| round.seen.writable <= 1),
             "{name}: two members were writable at once"
         );
     }
@@ -133,7 +143,7 @@ fn row(rounds: &[Round]) -> String {
     let moved = rounds.iter().filter(|round| round.has_moved).count();
     let asked: usize = rounds.iter().map(|round| round.seen.asked).sum();
     let unanswered: usize = rounds.iter().map(|round| round.seen.unanswered).sum();
-    let cells = [
+    let mut cells = [
         rounds.len().to_string(),
         moved.to_string(),
         of(|round| round.gap, &[0, 50, 99, 100]),
@@ -141,6 +151,9 @@ fn row(rounds: &[Round]) -> String {
         of(|round| round.seen.untrue, &[50, 100]),
         of(|round| round.until_well, &[50, 100]),
     ];
+    if asked == 0 {
+        cells[3..5].fill("not probed".to_owned());
+    }
     cells.join(" | ")
 }
 
@@ -159,7 +172,7 @@ pub fn lose_leaders_node(cluster: &str, database: &Database, first: u32) -> Resu
         kubectl: database.kubectl.clone(),
         cluster: cluster.to_owned(),
     };
-    measure_round(&scene, database, &NODE_LOSS, first, false)
+    measure_round(&scene, database, &NODE_LOSS, first, false, false)
 }
 
 /// One fault under writes. Fails if an acknowledged record is lost.
@@ -169,23 +182,29 @@ fn measure_round(
     fault: &Disruption,
     first: u32,
     is_loaded: bool,
+    timing_only: bool,
 ) -> Result<Round> {
     let target = Target::leader(scene, database, &client_image()?)?;
     if is_loaded {
-        Application::install(database)?.start(first, Some("benchmark"))?;
+        Application::install(database)?.start(first, &["benchmark"])?;
     } else {
         database.start_writing(first)?;
         wait_for_write(database)?;
     }
     sleep(Duration::from_secs(3));
     let start = now_milliseconds()?;
-    let (until_well, seen) = witness::during(database, || {
+    let recover = || {
         (fault.run)(&target)?;
         // Status may not show the fault yet.
         sleep(Duration::from_secs(5));
         database.wait_ready(database.profile.members)?;
         Ok(Duration::from_millis(now_milliseconds()? - start))
-    })?;
+    };
+    let (until_well, seen) = if timing_only {
+        (recover()?, Seen::default())
+    } else {
+        witness::during(database, recover)?
+    };
     // A gap that has not ended would not be counted.
     wait_for_write(database)?;
     let written = database.stop_writing()?;

@@ -135,13 +135,14 @@ impl Subject {
     }
 
     fn start_workload(&self, application: &Application<'_>) -> Result<()> {
-        if self.workload == FULL_DISK {
+        let mut workloads: Vec<_> = self.workload.split('+').collect();
+        if workloads.contains(&FULL_DISK) {
             for member in self.database.members()? {
                 faults::fill_to(&self.database, &member, 70)?;
             }
         }
-        let workload = (self.workload != FULL_DISK).then_some(&*self.workload);
-        application.start(self.last_record.load(Ordering::Relaxed) + 1, workload)
+        workloads.retain(|it| *it != FULL_DISK);
+        application.start(self.last_record.load(Ordering::Relaxed) + 1, &workloads)
     }
 
     /// Requires the database and the application to recover from `event` under load, with a true
