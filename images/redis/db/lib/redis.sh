@@ -151,6 +151,9 @@ count() {
   needed=$((joined > 2 && DB_PLAN_TARGET > 2 ? joined / 2 : 0))
 }
 
+# expect_followers: records for db/lib/connections how many members need to connect to a leader.
+expect_followers() { echo $(($(members | grep -vc ' leaving$') - 1)) > /run/db/followers; }
+
 # buffers: the limit for what followers have not taken yet, which is kept outside of maxmemory. Cut
 # off there, a copy would begin anew, for ever under many writes.
 buffers() {
