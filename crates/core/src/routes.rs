@@ -56,6 +56,36 @@ pub fn routes(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
     writes.chain(strange).collect()
 }
 
+/// Whether [`routes`] withdraws a member that still has its address, and has no new leader to publish.
+///
+/// That is the first sign of a leader change. kube-proxy applies at most one change per `minSyncPeriod`
+/// (1 s by default), so publishing it at once would delay the route to the next leader.
+pub fn can_wait_for_leader(snapshot: &Snapshot, wanted: &Wanted) -> bool {
+    let [writable, read_only] = [names::service, names::read_only_service]
+        .map(|name| named(&snapshot.objects.slices, &name(&wanted.name)));
+    let has_stale_address = [writable, read_only]
+        .into_iter()
+        .flatten()
+        .any(|slice| present(snapshot, Some(slice)).len() < slice.endpoints.len());
+    let contains =
+        |endpoints: &[Endpoint], member: &str| endpoints.iter().any(|it| it.member == member);
+    let has_new_leader = leader(snapshot, wanted)
+        .is_some_and(|leader| !contains(&present(snapshot, writable), &leader.member));
+    if has_stale_address
+        || has_new_leader
+        || origin::is_closed(&snapshot.database, &wanted.manifest)
+    {
+        return false;
+    }
+    let withdraws = |live, next: Vec<Endpoint>| {
+        present(snapshot, live)
+            .iter()
+            .any(|it| !contains(&next, &it.member))
+    };
+    withdraws(writable, remaining(snapshot, writable))
+        || withdraws(read_only, followers(snapshot, read_only))
+}
+
 /// Slices that Kubernetes made for these Services while somebody had given them a selector. Nobody else
 /// removes them, and they lead to members that take no writes, or are gone.
 fn strange_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {

@@ -2,8 +2,9 @@
 //! for the operator's own leader. The guard is in `backlot_core::routes`: lineage and epoch on the
 //! slice, only ever upwards.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use backlot_core::class::Recorded;
 use backlot_core::health::{Conditions as _, Source};
@@ -26,8 +27,26 @@ const AGAIN: Duration = Duration::from_mins(10);
 /// Pause while a reported rejection cannot be checked yet.
 const SOON: Duration = Duration::from_secs(5);
 
+/// How long the removal of an endpoint waits for a new leader. See [`routes::can_wait_for_leader`].
+const LEADER_WAIT: Duration = Duration::from_millis(1500);
+/// Poll interval during that time. Members' reports are rate-limited and could arrive too late.
+const LEADER_POLL: Duration = Duration::from_millis(20);
+
 /// The controller of routes.
-pub struct Routes<A>(pub Arc<Operator<A>>);
+pub struct Routes<A> {
+    operator: Arc<Operator<A>>,
+    waiting_since: Mutex<HashMap<Key, Instant>>,
+}
+
+impl<A> Routes<A> {
+    /// Creates the controller.
+    pub fn new(operator: Arc<Operator<A>>) -> Self {
+        Self {
+            operator,
+            waiting_since: Mutex::default(),
+        }
+    }
+}
 
 impl<A: Agents> Controller for Routes<A> {
     const NAME: &'static str = "routes";
@@ -35,8 +54,18 @@ impl<A: Agents> Controller for Routes<A> {
     type Error = Failure;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Failure> {
-        let operator = &self.0;
-        let result = reconcile(operator, key).await;
+        let operator = &self.operator;
+        let waiting = || {
+            self.waiting_since
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let since = waiting().remove(key).unwrap_or_else(Instant::now);
+        let result = reconcile(operator, key, since.elapsed() < LEADER_WAIT).await;
+        if matches!(result, Ok(Some(LEADER_POLL))) {
+            waiting().insert(key.clone(), since);
+            return Ok(Some(LEADER_POLL));
+        }
         // Only the leader writes status. Before members have reported, success proves nothing.
         if epoch > 0
             && let Some(database) = operator.caches.databases.get(key)
@@ -57,10 +86,12 @@ impl<A: Agents> Controller for Routes<A> {
     }
 }
 
-/// Brings one Database's routes to what its members report.
+/// Brings one Database's routes to what its members report. With `may_wait`, it postpones changes that
+/// precede a new leader.
 pub async fn reconcile<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
+    may_wait: bool,
 ) -> Result<Option<Duration>, ApplyError> {
     let Some(database) = operator.caches.databases.get(key) else {
         // Also on a standby, where nobody else does it.
@@ -90,9 +121,13 @@ pub async fn reconcile<A: Agents>(
     if snapshot.objects.services.is_empty() {
         return Ok(Some(AGAIN));
     }
+    let writes = routes::routes(&snapshot, &wanted);
+    if may_wait && !writes.is_empty() && routes::can_wait_for_leader(&snapshot, &wanted) {
+        return Ok(Some(LEADER_POLL));
+    }
     let writer = Writer::new(operator.client.clone(), operator.platform());
     let mut result = Ok(Some(AGAIN));
-    for write in routes::routes(&snapshot, &wanted) {
+    for write in writes {
         match writer.write(&snapshot.database, &write).await {
             // Another replica was quicker; its write comes back as news.
             Err(ApplyError::Stale { .. }) | Ok(()) => {}

@@ -144,7 +144,7 @@ fn start_controllers(
     let lost = operator.lost_images.subscribe();
     tokio::spawn(look_again(lost, Arc::clone(&queues.classes)));
     let databases = Databases(Arc::clone(operator));
-    let routes = Routes(Arc::clone(operator));
+    let routes = Routes::new(Arc::clone(operator));
     start(
         databases,
         settings.workers,

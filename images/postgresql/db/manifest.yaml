@@ -30,10 +30,11 @@ binding:
   uri: "postgresql://{username}:{password}@{host}:{port},{hosts}/{database}\
     ?target_session_attrs=read-write&connect_timeout=2"
   extra:
-    # For libpq: finds the leader by itself, and gives up a dead node's connection after seconds.
+    # For libpq: finds the leader by itself, and drops a dead node's connection just after a
+    # failover with the default lease. An earlier reconnect would wait for the dead node again.
     dsn: "host={host},{hostnames} port={port},{ports} dbname={database} user={username} \
       password={password} target_session_attrs=read-write connect_timeout=2 keepalives_idle=5 \
-      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=3000"
+      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=2300"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true"
     read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
@@ -46,7 +47,7 @@ tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property s
   extra:
     dsn: "host={host},{hostnames} port={port},{ports} dbname={database} user={username} \
       password={password} target_session_attrs=read-write connect_timeout=2 keepalives_idle=5 \
-      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=3000 sslmode=verify-full"
+      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=2300 sslmode=verify-full"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true&sslmode=verify-full"
     read-uri: "postgresql://{username}:{password}@{hosts}/{database}\

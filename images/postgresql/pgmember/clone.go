@@ -80,14 +80,19 @@ func setAside(program string, options ...string) error {
 	if !shouldSetAside() {
 		return nil
 	}
-	if err := removeAll(asidePath()); err != nil {
+	// An interrupted copy must not count as a recent one.
+	partial := asidePath() + ".new"
+	if err := removeAll(asidePath(), partial); err != nil {
 		return err
 	}
-	if _, err := run(program, append(options, liveData().path(), asidePath())...); err != nil {
-		_ = removeAll(asidePath())
+	if _, err := run(program, append(options, liveData().path(), partial)...); err != nil {
+		_ = removeAll(partial)
 		return err
 	}
-	return os.Chtimes(asidePath(), time.Now(), time.Now())
+	if err := os.Chtimes(partial, time.Now(), time.Now()); err != nil {
+		return err
+	}
+	return renameDurably(partial, asidePath())
 }
 
 // verifySource makes the leader verify its page checksums without sending any data. This member

@@ -82,6 +82,9 @@ func waitForStreaming() bool {
 	var confirmedBySQL atomic.Bool
 	go waitUntil(timeout, func() bool {
 		time.Sleep(80 * time.Millisecond)
+		if srv, _ := liveData().server(); srv.receiver().pid == 0 {
+			return false
+		}
 		status, _ := query(timeout, "select "+isStreamingSQL+" as streaming")
 		confirmedBySQL.Store(status["streaming"] == "true")
 		return confirmedBySQL.Load()

@@ -105,10 +105,11 @@ func requestPromotion(standby server) error {
 	return nil
 }
 
+// isPromoted starts no program while the startup process works: that would compete with it.
 func isPromoted() bool {
 	data := liveData()
-	if data.isStandby() {
-		srv, _ := data.server()
+	srv, _ := data.server()
+	if data.isStandby() || srv.startup().pid != 0 {
 		srv.unblockReplay()
 		return false
 	}

@@ -53,6 +53,27 @@ fn ready() -> Snapshot {
 }
 
 #[test]
+fn only_the_withdrawal_of_a_live_member_waits_for_the_next_leader() {
+    let waits = |it: &Snapshot| routes::can_wait_for_leader(it, &validate::routed(it).unwrap());
+    let mut snapshot = ready();
+    assert!(!waits(&snapshot));
+    for member in ["orders-0", "orders-1", "orders-2"] {
+        role(&mut snapshot, member, Role::Follower, false, 9);
+    }
+    assert!(waits(&snapshot));
+
+    let mut without_pod = snapshot.clone();
+    without_pod
+        .objects
+        .pods
+        .retain(|it| it.name_any() != "orders-2");
+    assert!(!waits(&without_pod));
+
+    role(&mut snapshot, "orders-1", Role::Leader, true, 9);
+    assert!(!waits(&snapshot));
+}
+
+#[test]
 fn a_selector_that_somebody_gives_a_leaders_service_is_removed_with_what_it_brought() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let services = &mut world.objects.services;

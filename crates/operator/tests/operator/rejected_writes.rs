@@ -119,7 +119,7 @@ impl Bench {
         for _ in 0..steps {
             self.world.step().await;
             let operator = || Arc::clone(&self.world.operator);
-            self.run(&Routes(operator()), NAMESPACE, NAME).await;
+            self.run(&Routes::new(operator()), NAMESPACE, NAME).await;
             self.run(&Accounts(operator()), NAMESPACE, NAME).await;
             self.run(&Links(operator()), NAMESPACE, NAME).await;
             self.run(&Acts::new(operator()), NAMESPACE, "it").await;

@@ -8,7 +8,7 @@ use backlot_election::Order;
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::Reason;
 use backlot_standard::result::{ClusterHealth, HealthOutput, ProcessHealth, RoleOutput};
-use backlot_standard::verb::Verb;
+use backlot_standard::verb::{Lane, Verb};
 
 use crate::log::{self, Level};
 use crate::pilot::Pilot;
@@ -85,6 +85,15 @@ pub async fn run(pilot: Rc<Pilot>) {
         }
         let pause = pause(&pilot, &image, &mut starting);
         let _ = tokio::time::timeout(pause, pilot.poll_now.notified()).await;
+        yield_to_role_change(&pilot).await;
+    }
+}
+
+/// Postpones a poll while a verb changes the role. Writes wait for the engine, which has a lower priority than polls.
+async fn yield_to_role_change(pilot: &Pilot) {
+    let end = Instant::now() + CHANGING;
+    while pilot.lanes.is_occupied(Lane::Election) && Instant::now() < end {
+        tokio::time::sleep(ELECTING).await;
     }
 }
 

@@ -35,6 +35,11 @@ impl Lanes {
         self.one(lane).occupied.lock().await
     }
 
+    /// Whether a call is running in this lane.
+    pub fn is_occupied(&self, lane: Lane) -> bool {
+        self.one(lane).occupied.try_lock().is_err()
+    }
+
     /// Resolves when the call in this lane is to end.
     pub async fn cancelled(&self, lane: Lane) {
         self.one(lane).cancel.notified().await;

@@ -273,7 +273,7 @@ impl World {
                 let outcome = reconcile(&self.operator, &key, self.epoch)
                     .await
                     .map_err(|error| error.to_string());
-                let routed = routes::reconcile(&self.operator, &key)
+                let routed = routes::reconcile(&self.operator, &key, false)
                     .await
                     .map_err(|error| error.to_string());
                 outcome
