@@ -96,6 +96,9 @@ pub struct StressSettings {
     pub memory: Option<String>,
     /// `spec.config`.
     pub config: BTreeMap<String, String>,
+    /// Text that status must contain if the workload's data does not fit on fewer members.
+    #[serde(rename = "scaleInRefusal")]
+    pub scale_in_refusal: Option<String>,
 }
 
 /// What a manifest says of changes.

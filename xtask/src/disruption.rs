@@ -22,6 +22,8 @@ pub struct Target<'a> {
     pub database: &'a Database,
     /// The member.
     pub member: String,
+    /// Why a scale-in must be refused, if it must.
+    pub scale_in_refusal: Option<&'a str>,
     node: String,
 }
 
@@ -114,9 +116,7 @@ pub const OTHERS: &[Disruption] = &[
     always("scale-out", |it| {
         it.scale_and_return(it.database.profile.members + 2)
     }),
-    always("scale-in", |it| {
-        it.scale_and_return(it.database.profile.shrunk)
-    }),
+    always("scale-in", scale_in),
     always("rebuild", |it| {
         it.operate(&json!({"rebuild": {"member": it.member}}))
     }),
@@ -149,6 +149,7 @@ impl<'a> Target<'a> {
             scene,
             database,
             member,
+            scale_in_refusal: None,
             node,
         })
     }
@@ -259,6 +260,21 @@ fn watch(database: &Database, check: impl Fn(&Value) -> Result<()>) -> Result<()
     database
         .kubectl
         .watch_until(&object, RECOVERY_TIMEOUT, check)
+}
+
+fn scale_in(target: &Target<'_>) -> Result<()> {
+    let (database, profile) = (target.database, &target.database.profile);
+    let Some(refusal) = target.scale_in_refusal else {
+        return target.scale_and_return(profile.shrunk);
+    };
+    database.edit(&json!({"members": profile.shrunk}))?;
+    watch(database, |object| {
+        let summary = object["status"]["summary"].to_string();
+        ensure!(summary.contains(refusal), "not refused: {summary}");
+        Ok(())
+    })?;
+    wait_for_write(database)?;
+    database.edit(&json!({"members": profile.members}))
 }
 
 fn fill_volume(target: &Target<'_>) -> Result<()> {

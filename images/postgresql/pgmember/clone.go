@@ -113,8 +113,9 @@ func baseBackup(req request, leader conninfo) error {
 	}
 	if mayReplace() && exists(liveData().path()) {
 		if err := verifySource(leader); err != nil {
-			return later("keeping this member's data, because that of %s cannot be copied: %v",
-				req.leaderHost, err)
+			// Each attempt reads all of the leader's data.
+			return retryAfter(60, "keeping this member's data, because that of %s cannot be "+
+				"copied: %v", req.leaderHost, err)
 		}
 		if err := touch(stalePath()); err != nil {
 			return err

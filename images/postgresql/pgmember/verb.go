@@ -109,9 +109,11 @@ func failure(exit int, code, format string, values ...any) *verbError {
 	return &verbError{exit, object{"error": object{"code": code, "message": message}}}
 }
 
-func later(format string, values ...any) error {
+func later(format string, values ...any) error { return retryAfter(3, format, values...) }
+
+func retryAfter(seconds int, format string, values ...any) error {
 	err := failure(exitLater, "NotNow", format, values...)
-	err.body["retry"] = object{"afterSeconds": 3, "need": "settle"}
+	err.body["retry"] = object{"afterSeconds": seconds, "need": "settle"}
 	return err
 }
 

@@ -78,7 +78,9 @@ impl Subject {
     /// check that remains.
     pub fn test(&self, event: Event, delay: Duration) -> Result<(Duration, RestoreCheck)> {
         let database = &self.database;
-        let target = Target::leader(&self.scene, database, &self.client_image)?;
+        let mut target = Target::leader(&self.scene, database, &self.client_image)?;
+        let settings = &database.profile.stress[&self.workload];
+        target.scale_in_refusal = settings.scale_in_refusal.as_deref();
         let application = Application::install(database)?;
         self.start_workload(&application)?;
         if archives_log(&database.profile) {

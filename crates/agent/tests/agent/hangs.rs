@@ -6,6 +6,7 @@ use std::time::Duration;
 use backlot_standard::operation::Act;
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
+use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
 
 use crate::elections::{Group, takes_writes};
@@ -49,6 +50,27 @@ fn a_busy_engine_that_does_not_answer_stays_ready() {
     let health = status.health.unwrap();
     assert!(health.ready);
     assert_eq!(health.reasons, ["Overloaded"]);
+}
+
+#[test]
+fn slow_polls_leave_most_of_the_time_to_a_starting_engine() {
+    let mut member = TestMember::usual();
+    member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");
+    member.start_founded();
+    let output = r#"{"output":{"process":"starting","ready":false}}"#;
+    let script = format!("date +%s%3N >>$root/polls; sleep 1; result '{output}'; exit 0");
+    member.behave("health", &script);
+    kill(member.engine().unwrap(), Signal::SIGKILL).unwrap();
+    let times = || -> Vec<u64> {
+        let text = std::fs::read_to_string(member.path("polls")).unwrap_or_default();
+        text.lines().map(|line| line.parse().unwrap()).collect()
+    };
+    // The start itself triggers the first polls.
+    for count in 1..=4 {
+        member.wait("another poll", || times().len() >= count);
+    }
+    let times = times();
+    assert!(times[3] - times[2] >= 4000, "{times:?}");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::snapshot::OperatorFacts;
 /// The user of the operator's image.
 const USER: u32 = 65532;
 
-/// Prefix of the ServiceAccounts for workload identity. Administrators create them.
+/// Prefix of the service accounts for workload identity. Administrators create them.
 const ACCOUNT: &str = "backlot-mover";
 /// Where a mask finds its binding, `db`, by the Service Binding specification.
 const BINDINGS: &str = "/bindings";

@@ -56,6 +56,7 @@ pub async fn run(pilot: Rc<Pilot>) {
             polled_starts = running.starts;
             starting = STARTING_MS.0;
         }
+        let started = Instant::now();
         let error = poll(&pilot, &image, running.starts)
             .await
             .err()
@@ -83,7 +84,7 @@ pub async fn run(pilot: Rc<Pilot>) {
             log::event(level, message, &[("error", &error)]);
             last_error = error;
         }
-        let pause = pause(&pilot, &image, &mut starting);
+        let pause = pause(&pilot, &image, &mut starting, started.elapsed());
         let _ = tokio::time::timeout(pause, pilot.poll_now.notified()).await;
         yield_to_role_change(&pilot).await;
     }
@@ -97,7 +98,8 @@ async fn yield_to_role_change(pilot: &Pilot) {
     }
 }
 
-fn pause(pilot: &Pilot, image: &Image, starting: &mut u64) -> Duration {
+/// Time until the next poll, if the last one `took` this long.
+fn pause(pilot: &Pilot, image: &Image, starting: &mut u64, took: Duration) -> Duration {
     let settled = Duration::from_secs(u64::from(image.manifest.poll.seconds));
     let busy = pilot
         .journal
@@ -106,20 +108,23 @@ fn pause(pilot: &Pilot, image: &Image, starting: &mut u64) -> Duration {
         .iter()
         .any(|entry| entry.is_running());
     let state = pilot.state.borrow();
+    // Polls outrank the engine. Where CPU time is short, frequent ones would keep it from ever starting.
+    let engine_time = (took * 3).min(troubled(image));
     if !state.session.up {
         let pause = Duration::from_millis(*starting);
         *starting = (*starting * 3 / 2).min(STARTING_MS.1);
-        pause
+        pause.max(engine_time)
     } else if state.is_electing() {
         ELECTING.min(settled)
-    } else if busy || !state.is_running() || (1..SILENT_POLLS).contains(&state.engine.silent_polls)
-    {
+    } else if (1..SILENT_POLLS).contains(&state.engine.silent_polls) {
         CHANGING.min(settled)
+    } else if busy || !state.is_running() {
+        CHANGING.min(settled).max(engine_time)
     } else if matches!(state.engine.symptom, Some((Symptom::Stuck, _))) {
         CHANGING
     } else if state.is_degraded() {
         // People wait for the end of it.
-        (settled / 3).min(troubled(image))
+        (settled / 3).clamp(engine_time, troubled(image))
     } else if state.engine.hung_polls + state.engine.unready_polls > 0 {
         troubled(image)
     } else {
