@@ -121,13 +121,13 @@ pub async fn reconcile<A: Agents>(
     if snapshot.objects.services.is_empty() {
         return Ok(Some(AGAIN));
     }
-    let writes = routes::routes(&snapshot, &wanted);
-    if may_wait && !writes.is_empty() && routes::can_wait_for_leader(&snapshot, &wanted) {
+    let changes = routes::routes(&snapshot, &wanted);
+    if may_wait && !changes.is_empty() && routes::can_wait_for_leader(&snapshot, &wanted) {
         return Ok(Some(LEADER_POLL));
     }
     let writer = Writer::new(operator.client.clone(), operator.platform());
     let mut result = Ok(Some(AGAIN));
-    for write in writes {
+    for write in changes {
         match writer.write(&snapshot.database, &write).await {
             // Another replica was quicker; its write comes back as news.
             Err(ApplyError::Stale { .. }) | Ok(()) => {}
