@@ -245,10 +245,14 @@ impl Run {
             if let Err(error) = self.subject.check_restore(&it.restore) {
                 return self.report_failure(it.event, &error).map(|()| 1);
             }
+            let gap = match it.event {
+                Event::Disruption(_) => format!("{:.1} s", it.write_gap.as_secs_f32()),
+                // Only writes from before these events are examined.
+                Event::PowerLoss | Event::InPlaceRestore => "n/a".to_owned(),
+            };
             println!(
-                "passed {:>4} s  longest write gap {:>5.1} s  {} {}",
+                "passed {:>4} s  longest write gap {gap:>7}  {} {}",
                 it.duration.as_secs(),
-                it.write_gap.as_secs_f32(),
                 self.prefix,
                 it.event.name()
             );

@@ -51,7 +51,7 @@ pub fn check(samples: &[Sample], acknowledgements: &[u64]) -> Result<()> {
         let mut times = acknowledgements.iter();
         *is_available != Some(times.any(|it| it.abs_diff(*time) <= NEARBY))
     };
-    for period in samples.chunk_by(|a, b| a.1 == b.1 && is_wrong(a) && is_wrong(b)) {
+    for period in samples.chunk_by(|a, b| is_wrong(a) && is_wrong(b)) {
         let (start, is_available) = period[0];
         let duration = period[period.len() - 1].0 - start;
         ensure!(
@@ -83,6 +83,13 @@ mod tests {
         assert_eq!(verdict(50, 10), "true");
         assert!(verdict(100, 10).starts_with("Available was true for 87 s"));
         assert!(verdict(10, 100).starts_with("Available was false for 89 s"));
+    }
+
+    #[test]
+    fn a_failed_sample_does_not_end_a_contradiction() {
+        let samples = [(0, Some(true)), (40_000, None), (80_000, Some(true))];
+        let error = check(&samples, &[]).unwrap_err().to_string();
+        assert!(error.starts_with("Available was true for 80 s"));
     }
 
     #[test]

@@ -17,6 +17,8 @@ use crate::pilot::{Pilot, disk};
 
 /// The agent's own file in the spool.
 const RECORD: &str = ".backlot.json";
+/// Exists while the image has not spooled a finished segment.
+const INCOMPLETE: &str = "/run/db/spool-incomplete";
 /// A mover confirms every minute; after three that it missed, people should know.
 const BEHIND_SECONDS: i64 = 240;
 const PAUSE: Duration = Duration::from_secs(10);
@@ -172,17 +174,19 @@ pub async fn wait_for_tail(pilot: &Pilot) -> Option<LogTail> {
 
 /// Waits until the archiver has the segments that the engine's shutdown wrote.
 ///
-/// A leader cannot know whether another member outlives it, so it waits whenever the archive works. It has
+/// A leader cannot know whether another member outlives it, so it waits if an archiver has ever served it. It has
 /// already resigned. A follower waits only if the archiver has reported that the whole cluster is stopping.
 pub async fn wait_until_drained(pilot: &Pilot) {
+    let is_spooled = !pilot.settings.paths.at(INCOMPLETE).exists();
     pilot.update(|state| {
-        let is_current = state.log.is_some_and(|log| log.state == LogState::Current);
+        let has_archiver = state.log.is_some_and(|log| log.state != LogState::New);
         let is_stopping =
             state.log.is_some() && state.archive.as_ref().is_some_and(|it| it.draining);
-        if is_stopping || is_current && state.led_until.is_some() {
+        if is_stopping || has_archiver && state.led_until.is_some() {
             let exit = state.engine.last_exit.as_ref();
-            let is_clean = exit.is_some_and(|exit| exit.code == Some(0));
-            let complete_until = state.led_until.filter(|_| is_clean);
+            let is_clean =
+                exit.is_some_and(|exit| exit.code == Some(0)) && !state.engine.was_forced;
+            let complete_until = state.led_until.filter(|_| is_clean && is_spooled);
             state.log_tail = Some(LogTail { complete_until });
         }
     });

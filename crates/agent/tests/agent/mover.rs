@@ -224,10 +224,20 @@ fn a_terminated_leader_serves_its_spool_until_the_archiver_has_the_tail() {
 }
 
 #[test]
-fn neither_a_follower_nor_a_broken_archive_delays_the_exit() {
-    for (is_leader, age) in [(false, 0), (true, 3600)] {
-        let (mut member, _) = archived_member(is_leader, age);
-        assert_eq!(member.terminate(), Some(0));
-        assert!(!member.log().contains("did not confirm"));
-    }
+fn a_follower_does_not_wait_for_the_archiver() {
+    let (mut member, _) = archived_member(false, 0);
+    assert_eq!(member.terminate(), Some(0));
+    assert!(!member.log().contains("did not confirm"));
+}
+
+#[test]
+fn an_incomplete_spool_is_offered_to_a_late_archiver_but_not_reported_as_complete() {
+    let (member, mover) = archived_member(true, 3600);
+    std::fs::write(member.path("run/db/spool-incomplete"), "").unwrap();
+    kill(member.keeper(), Signal::SIGTERM).unwrap();
+    let tail = mover.get("/v1/log-tail").unwrap().json();
+    assert!(
+        tail.is_object() && tail["completeUntil"].is_null(),
+        "{tail}"
+    );
 }

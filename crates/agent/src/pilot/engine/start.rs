@@ -356,7 +356,7 @@ impl Pilot {
     pub async fn stop(&self, image: Option<&Image>, why: &str) {
         log::event(Level::Info, "stopping the engine", &[("why", &why)]);
         let (graceful, most, reason) = self.update(|state| {
-            state.engine.stopping = true;
+            (state.engine.stopping, state.engine.was_forced) = (true, false);
             let is_hung = state.engine.unwell == Some(HUNG);
             let reason = if state.terminating {
                 Reason::Drain
@@ -393,6 +393,7 @@ impl Pilot {
                 {
                     break;
                 }
+                self.update(|state| state.engine.was_forced = true);
             }
         }
         if self.state.borrow().engine.running.is_some() {

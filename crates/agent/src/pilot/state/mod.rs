@@ -179,6 +179,8 @@ pub struct Engine {
     pub since: Option<Instant>,
     /// A graceful stop is under way.
     pub stopping: bool,
+    /// Whether the last stop needed more than its first signal.
+    pub was_forced: bool,
     /// A verb that precedes the start is at work.
     pub preparing: bool,
     /// It ended by itself and was not started since.
