@@ -100,6 +100,7 @@ verbs:
   can-disrupt: {runsOn: leader}
   acks: {timeoutSeconds: 120} # the first rule waits for a checkpoint
   clone: {timeoutSeconds: 86400} # pg_basebackup cannot be resumed
+  rotate-log: {timeoutSeconds: 45} # competes with queries for CPU time
   pre-stop: {timeoutSeconds: 60}
   forget: {runsOn: leader}
 config:

@@ -56,13 +56,15 @@ fn a_busy_engine_that_does_not_answer_stays_ready() {
 fn slow_polls_leave_most_of_the_time_to_a_starting_engine() {
     let mut member = TestMember::usual();
     member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");
+    member.edit_manifest("maxSeconds: 20", "maxSeconds: 600");
     member.start_founded();
     let output = r#"{"output":{"process":"starting","ready":false}}"#;
-    let script = format!("date +%s%3N >>$root/polls; sleep 1; result '{output}'; exit 0");
+    let polls = member.path("polls").display().to_string();
+    let script = format!("date +%s%3N >>{polls}; sleep 1; result '{output}'; exit 0");
     member.behave("health", &script);
     kill(member.engine().unwrap(), Signal::SIGKILL).unwrap();
     let times = || -> Vec<u64> {
-        let text = std::fs::read_to_string(member.path("polls")).unwrap_or_default();
+        let text = std::fs::read_to_string(&polls).unwrap_or_default();
         text.lines().map(|line| line.parse().unwrap()).collect()
     };
     // The start itself triggers the first polls.

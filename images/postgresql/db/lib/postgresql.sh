@@ -5,7 +5,9 @@ umask 077
 . /db/lib/sdk.sh
 # Time-outs and libraries that users set are for their own sessions.
 USERS='-c idle_session_timeout=0 -c local_preload_libraries='
-export PGCONNECT_TIMEOUT=2 PGOPTIONS="-c lock_timeout=0 $USERS \
+# A login takes many seconds if queries use all CPU time. Remote connections set their own timeout.
+export PGCONNECT_TIMEOUT=$((DB_DEADLINE_SECONDS / 2))
+export PGOPTIONS="-c lock_timeout=0 $USERS \
 -c statement_timeout=$((DB_DEADLINE_SECONDS * 1000 - 500))"
 
 # sql [-v NAME=VALUE…]: runs standard input. What comes from elsewhere gets into it as variables.
