@@ -135,30 +135,40 @@ fn announce_shutdown(site: &Site, mut report: ArchiveReport, around: &impl Surro
 /// Archives the tail of each member that terminates. This needs no notice from the operator, which receives
 /// none before the pods of a deleted namespace stop.
 fn watch_members(cluster: &Cluster, around: &impl Surroundings) {
-    let members = loop {
-        match around.site(cluster) {
-            Ok(site) => break site.members,
-            // `keep` reports the error.
-            Err(_) => around.pause(AGAIN),
-        }
-    };
-    let watch = |member: &dyn Member| {
-        loop {
-            if let Err(error) = store_tail(cluster, member, around) {
-                tracing::warn!(
-                    member = member.name(),
-                    error = sentence(&error),
-                    "the tail of the log is not stored"
-                );
-            }
-            around.pause(Duration::from_secs(1));
-        }
-    };
     std::thread::scope(|scope| {
-        for member in &members {
-            scope.spawn(|| watch(&**member));
+        for index in 0..cluster.members.len() {
+            scope.spawn(move || watch_member(cluster, index, around));
         }
     });
+}
+
+/// Reloads the keys after failures, because certificates rotate while the archiver runs.
+fn watch_member(cluster: &Cluster, index: usize, around: &impl Surroundings) {
+    let mut last_error = None;
+    loop {
+        // `keep` reports this error.
+        let Ok(site) = around.site(cluster) else {
+            around.pause(AGAIN);
+            continue;
+        };
+        let member = &*site.members[index];
+        // A new client must resolve a name that may be gone, so the first failures keep this one.
+        let mut failures = 0;
+        while failures < MOST_FAILURES {
+            let outcome = store_tail(cluster, member, around);
+            let error = outcome.err().as_ref().map(sentence);
+            failures = if error.is_some() { failures + 1 } else { 0 };
+            if error.is_some() && error != last_error {
+                tracing::warn!(
+                    member = member.name(),
+                    error,
+                    "cannot archive this member's log at its shutdown"
+                );
+            }
+            last_error = error;
+            around.pause(Duration::from_secs(1));
+        }
+    }
 }
 
 /// If the member terminates within one long poll, stores its spool, marks the new end of the log and lets it exit.
@@ -167,7 +177,7 @@ pub fn store_tail(
     member: &dyn Member,
     around: &impl Surroundings,
 ) -> Result<()> {
-    let Ok(Some(tail)) = member.wait_for_tail() else {
+    let Some(tail) = member.wait_for_tail()? else {
         return Ok(());
     };
     let site = around.site(cluster)?;

@@ -246,9 +246,11 @@ impl Run {
                 return self.report_failure(it.event, &error).map(|()| 1);
             }
             let gap = match it.event {
-                Event::Disruption(_) => format!("{:.1} s", it.write_gap.as_secs_f32()),
-                // Only writes from before these events are examined.
-                Event::PowerLoss | Event::InPlaceRestore => "n/a".to_owned(),
+                Event::Disruption(_) | Event::InPlaceRestore => {
+                    format!("{:.1} s", it.write_gap.as_secs_f32())
+                }
+                // The application does not survive it.
+                Event::PowerLoss => "n/a".to_owned(),
             };
             println!(
                 "passed {:>4} s  longest write gap {gap:>7}  {} {}",

@@ -1,6 +1,8 @@
 //! The database under test, and the checks that follow every event.
 
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
@@ -29,6 +31,9 @@ pub struct Subject {
     client_image: String,
     /// The records from 1 to this one were acknowledged.
     last_record: AtomicU32,
+    /// Records that the in-place restore may have discarded. Their numbers are never reused,
+    /// because a surviving record would hide a lost write.
+    discarded: OnceLock<RangeInclusive<u32>>,
 }
 
 impl Subject {
@@ -71,6 +76,7 @@ impl Subject {
             workload: workload.to_owned(),
             client_image,
             last_record: AtomicU32::new(1),
+            discarded: OnceLock::new(),
         })
     }
 
@@ -97,8 +103,7 @@ impl Subject {
         wait_for_condition(database, "Degraded", "False")?;
         wait_until_settled(database)?;
         database.refresh_binding()?;
-        database
-            .verify(1, last_record)
+        self.verify_up_to(last_record)
             .context("acknowledged writes")?;
         let gaps = written
             .windows(2)
@@ -107,7 +112,15 @@ impl Subject {
         Ok((gap, self.restore_point(&application)?))
     }
 
-    /// Restores a backup that is taken under load. Returns the acknowledgements from before the backup.
+    fn verify_up_to(&self, last_record: u32) -> Result<()> {
+        let Some(discarded) = self.discarded.get() else {
+            return self.database.verify(1, last_record);
+        };
+        self.database.verify(1, discarded.start() - 1)?;
+        self.database.verify(discarded.end() + 1, last_record)
+    }
+
+    /// Restores a backup that is taken under load. Returns the application's acknowledgements.
     fn restore_in_place(&self, target: &Target<'_>) -> Result<Vec<(u64, u32)>> {
         /// A record that the application never reaches.
         const MARKER: u32 = 900_000;
@@ -122,7 +135,12 @@ impl Subject {
         self.start_workload(&Application::install(database)?)?;
         let from = json!({"store": self.store(), "database": database.name, "backup": backup});
         let replaces = database.get()?["status"]["clusterUid"].take();
-        self.observe(|| target.operate(&json!({"restore": {"from": from, "replaces": replaces}})))?;
+        let written = self.observe(|| {
+            target.operate(&json!({"restore": {"from": from, "replaces": replaces}}))?;
+            let discarded = last_record(&before_backup)? + 1..=last_record(&database.written()?)?;
+            ensure!(self.discarded.set(discarded).is_ok(), "restored twice");
+            Ok(())
+        })?;
         database.refresh_binding()?;
         database.verify(1, 1)?;
         let marker = MARKER.to_string();
@@ -133,7 +151,7 @@ impl Subject {
                 .is_err_and(|it| it.to_string().contains(r#""missing": 1"#)),
             "a record from after the backup must be missing: {found:?}"
         );
-        Ok(before_backup)
+        Ok(written)
     }
 
     fn start_workload(&self, application: &Application<'_>) -> Result<()> {
@@ -172,9 +190,10 @@ impl Subject {
                 .try_for_each(|node| action(&self.scene, node))?;
         }
         let read_log = || self.database.written().map(Some);
-        let written = wait_for("the client pod", RECOVERY_TIMEOUT, read_log)?;
+        let mut written = wait_for("the client pod", RECOVERY_TIMEOUT, read_log)?;
         let next = last_record(&written)? + 1;
         self.database.write(next, next)?;
+        written.push((now_milliseconds()?, next));
         Ok(written)
     }
 
