@@ -15,5 +15,18 @@ for (const host of writeServices) {
   repeat(`${host} producer`, () => queue.add('job', {}));
   quiet(new Worker(host, async () => {}, {connection})).on('completed', counter(`${host} worker`));
 }
+// Like Celery, these clients retry connection errors and stop for good at an error reply.
+for (const command of [['incr', 'n'], ['brpop', 'empty', 1]]) {
+  const client = connect('db');
+  let fatal;
+  repeat(`strict ${command[0]}`, async () => {
+    if (fatal) throw fatal;
+    await client.call(...command).catch(error => {
+      // The test's own endless script causes BUSY.
+      if (error.name === 'ReplyError' && !error.message.startsWith('BUSY')) fatal = error;
+      throw error;
+    });
+  });
+}
 const reader = connect(readService);
 repeat('reader', () => reader.get('n'));

@@ -6,6 +6,9 @@ KEPT=/data/meta/position # epoch, position and size of the files, as `measure` f
 RESUME=$DATA/resume      # exists if the engine was asked to write dump.rdb at its last stop
 LOADING=/run/db/loading  # exists from a start until the engine has loaded its data
 NOBODY='127.0.0.1 1'     # a leader that never answers: its follower takes no writes
+# Values of `bind`. A former leader refuses connections while the Service may still point at it.
+OPEN='* -::*' CLOSED=127.0.0.1
+LEADER_ADDRESS=/data/meta/leader-address # this member's address when it was last promoted
 # Of a link. Who leads without writes follows the relay: to stand still, or to get the peer's data.
 STILL='127.0.0.1 6382' MIRROR='127.0.0.1 6383'
 TUNNEL='-h 127.2.0.1 -p 7446' LINK_USER=backlot:link
@@ -53,6 +56,7 @@ look() {
   mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) foreign='' aof_current_size=0
   [ -n "${DB_LINK_ROLE-}" ] && marks='backlot_*' || marks=$mark
   text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory clients
+CONFIG GET bind
 FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
   # `read` would ask for every byte by itself.
   IFS=$(printf '\n\r') && set -f
@@ -76,6 +80,15 @@ FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
 
 # must_look: as `look`, for verbs that cannot go on without an answer.
 must_look() { look || later "The engine of $DB_SELF_ID does not answer." 1; }
+
+# is_closed: whether the engine refused network connections at the last `look`.
+is_closed() { case $text in *"2) \"$CLOSED\""*) ;; *) false ;; esac }
+
+# open_ports: lets a member that leads again accept connections without further delay.
+open_ports() {
+  ! is_closed || said=$(redis localhost 5 "CONFIG SET bind \"$OPEN\"") ||
+    later "Redis cannot open its ports: $said" 1
+}
 
 # is_relayed: whether it leads without taking writes.
 is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *) false ;; esac }
@@ -151,8 +164,18 @@ count() {
   needed=$((joined > 2 && DB_PLAN_TARGET > 2 ? joined / 2 : 0))
 }
 
-# expect_followers: records for db/lib/connections how many members need to connect to a leader.
-expect_followers() { echo $(($(members | grep -vc ' leaving$') - 1)) > /run/db/followers; }
+# expect_followers: records for db/lib/connections how many members need to connect to a leader,
+# and how many of them writes depend on from then on. Call `count` first.
+expect_followers() {
+  echo "$(($(members | grep -vc ' leaving$') - 1)) $needed" > /run/db/followers.new
+  mv /run/db/followers.new /run/db/followers
+}
+
+# required_copies: the number of followers without which the engine currently rejects writes.
+required_copies() {
+  redis localhost 3 'CONFIG GET min-replicas-to-write' |
+    awk -F '"' '/^2\)/ { copies = $2 } END { print copies + 0 }'
+}
 
 # buffers: the limit for what followers have not taken yet, which is kept outside of maxmemory. Cut
 # off there, a copy would begin anew, for ever under many writes.
