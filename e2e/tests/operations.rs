@@ -115,7 +115,11 @@ fn force_leader(_: &Scene, database: &Database) -> Result<()> {
     wait_for("the loss of the leader", LIMIT, || {
         Ok(database.leader()?.is_none().then_some(()))
     })?;
-    let force = json!({"recoverQuorum": {"acceptDataLoss": true, "member": members[0]}});
+    let status = &database.get()?["status"];
+    let force = json!({"recoverQuorum": {
+        "acceptDataLoss": true, "member": members[0],
+        "clusterUid": status["clusterUid"], "epoch": status["groups"][0]["epoch"],
+    }});
     database.order("force", &force)?;
     database.wait_complete("force")?;
     let leader = wait_for("a leader in status", LIMIT, || database.leader())?;

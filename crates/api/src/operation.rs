@@ -72,6 +72,7 @@ pub struct OperationSpec {
     pub maintain: Option<Maintain>,
     /// Members that are left go on after a majority is lost for good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new("has(self.member) == has(self.clusterUid) && has(self.member) == has(self.epoch)").message("spec.recoverQuorum: set member, clusterUid and epoch together"))]
     pub recover_quorum: Option<RecoverQuorum>,
     /// Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,6 +146,14 @@ pub struct RecoverQuorum {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub member: Option<String>,
+    /// Required with `member`: the Database's `status.clusterUid`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub cluster_uid: Option<String>,
+    /// Required with `member`: the Database's `status.groups[].epoch`. Every election changes it, so the Operation
+    /// is refused if it is applied again during a later outage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
 }
 
 /// How far an act is.
@@ -169,6 +178,9 @@ pub struct OperationStatus {
     /// When its turn came, if it had to wait for another Operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queued_until: Option<Time>,
+    /// When a forced recovery began to wait for a regular election.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub electing_since: Option<Time>,
     /// Complete, and Failed when it never will be.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

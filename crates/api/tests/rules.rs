@@ -96,6 +96,10 @@ fn an_operation_is_one_act_and_stays_what_it_is() {
         (json!({}), "name one act"),
         (both, "name one act"),
         (unwilling, "acceptDataLoss must be true"),
+        (
+            json!({"recoverQuorum": {"acceptDataLoss": true, "member": "orders-1"}}),
+            "set member, clusterUid and epoch together",
+        ),
     ] {
         let errors = validate_cel(&operation(act)).unwrap_err();
         assert!(errors.to_string().contains(says), "{errors}");

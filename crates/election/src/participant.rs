@@ -286,6 +286,7 @@ impl Participant {
             Input::Message { from, message } => self.receive(from, message, now, out),
         }
         self.suspend_rebuild_if_due(now);
+        self.abstain_if_replaced(now);
         match self.role {
             Role::Follower => self.follow(now, out),
             Role::Asking(_) => self.ask(now, out),

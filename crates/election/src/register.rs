@@ -216,6 +216,8 @@ pub struct View {
     pub durability: Durability,
     /// The desired lease; `None` keeps the current one.
     pub lease: Option<Millis>,
+    /// The highest term that any member has reported to the operator.
+    pub newest_term: Epoch,
 }
 
 impl View {

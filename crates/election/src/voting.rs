@@ -162,9 +162,28 @@ impl Participant {
             | Message::Refused { .. }
             | Message::Resign { .. } => return false,
         };
-        // Half the jump allows for elections among the members that were cut off.
-        self.register()
-            .is_some_and(|own| own.term.saturating_sub(epoch) > RECOVERY / 2)
+        let newest = if self.is_history_replaced() {
+            self.view.newest_term
+        } else {
+            self.register().map_or(0, |own| own.term)
+        };
+        is_earlier_history(epoch, newest)
+    }
+
+    /// Whether the operator knows of a recovery that this member has not joined. Writes that it accepted as a leader
+    /// would be discarded when the recovered leader reaches it.
+    pub fn is_history_replaced(&self) -> bool {
+        self.register().is_some()
+            && is_earlier_history(self.stored.promised.epoch, self.view.newest_term)
+    }
+
+    /// Keeps a member of a replaced history from leading or standing for election.
+    pub(crate) fn abstain_if_replaced(&mut self, now: Millis) {
+        if self.is_history_replaced() {
+            self.heard = None;
+            self.step_down(now);
+            self.stand_after(self.register().map_or(0, |it| it.lease), now);
+        }
     }
 
     pub(crate) fn on_heartbeat(
@@ -396,6 +415,11 @@ impl Participant {
             unfit: self.engine.unfit,
         }
     }
+}
+
+/// Whether a recovery lies between two epochs. Half the jump allows for elections among members that were cut off.
+fn is_earlier_history(epoch: Epoch, newest: Epoch) -> bool {
+    newest.saturating_sub(epoch) > RECOVERY / 2
 }
 
 /// Whether `message` is no news to `to`. How far the data is goes along with other news only.

@@ -42,6 +42,7 @@ pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
     View {
         generation: view.generation,
         lease: group.lease_milliseconds,
+        newest_term: group.epoch,
         voters: ids(true).collect(),
         learners: ids(false).collect(),
         durability: match view.durability {

@@ -85,6 +85,20 @@ spec:
                     x-kubernetes-validations:
                     - message: 'spec.recoverQuorum.acceptDataLoss must be true: writes that only the lost members had are gone'
                       rule: self
+                  clusterUid:
+                    description: 'Required with `member`: the Database''s `status.clusterUid`.'
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  epoch:
+                    description: |-
+                      Required with `member`: the Database's `status.groups[].epoch`. Every election changes it, so the Operation
+                      is refused if it is applied again during a later outage.
+                    format: uint64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   member:
                     description: |-
                       Last resort: this member becomes the leader without an election. All other members discard their data and copy
@@ -96,6 +110,9 @@ spec:
                 required:
                 - acceptDataLoss
                 type: object
+                x-kubernetes-validations:
+                - message: 'spec.recoverQuorum: set member, clusterUid and epoch together'
+                  rule: has(self.member) == has(self.clusterUid) && has(self.member) == has(self.epoch)
               requestId:
                 description: 'The Database remembers its last 64: an Operation that is made again with the same one does nothing.'
                 maxLength: 63
@@ -250,6 +267,11 @@ spec:
                 items:
                   type: string
                 type: array
+              electingSince:
+                description: When a forced recovery began to wait for a regular election.
+                format: date-time
+                nullable: true
+                type: string
               epoch:
                 description: 'Number of the election by which `from` led: one is asked for, not several.'
                 format: uint64

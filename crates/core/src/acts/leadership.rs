@@ -5,9 +5,10 @@
 use std::cmp::Reverse;
 
 use backlot_api::database::MemberRecord;
-use backlot_api::operation::Switchover;
+use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::request::{MemberState, Reason};
 use backlot_standard::verb::Verb;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Map, json};
 
 use super::{Request, Step};
@@ -15,6 +16,9 @@ use crate::change::prove_loss;
 use crate::cluster::Group;
 use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::plan::Plan;
+
+/// How long a forced recovery waits for a running majority to elect a leader, in addition to one lease.
+const ELECTION_SECONDS: u64 = 60;
 
 pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
     let Some(leader) = group.acting_leader() else {
@@ -92,22 +96,19 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
     })
 }
 
-pub(super) fn recover_quorum(group: &Group<'_>, member: Option<&str>, step: &mut Step) -> Course {
+pub(super) fn recover_quorum(
+    group: &Group<'_>,
+    recovery: &RecoverQuorum,
+    step: &mut Step,
+) -> Course {
     if group.record.lease_milliseconds.is_none() {
         let why = "this Database's engine keeps its own quorum, or it was made without elections";
         return Refused("NotSupported", why.to_owned());
     }
-    if let Some(member) = member {
-        return force_leader(group, member, step);
+    if let Some(member) = &recovery.member {
+        return force_leader(group, member, recovery, step);
     }
-    let voters = voters(group);
-    let takes_part = |member: &str| {
-        let status = group.status(member);
-        let blocked = status.and_then(|status| status.blocked.as_ref());
-        group.is_running(member) && blocked.is_none_or(|it| it.reason != "ElectionStateLost")
-    };
-    let runs = voters.iter().filter(|voter| takes_part(voter)).count();
-    if runs * 2 > voters.len() {
+    if has_majority(group) {
         return match (group.acting_leader(), &step.status.to) {
             (None, _) => Waits(
                 "Electing",
@@ -122,7 +123,7 @@ pub(super) fn recover_quorum(group: &Group<'_>, member: Option<&str>, step: &mut
             ),
         };
     }
-    let left = match who_is_left(group, &voters, takes_part, step) {
+    let left = match who_is_left(group, step) {
         Ok(left) => left,
         Err(course) => return course,
     };
@@ -146,7 +147,16 @@ pub(super) fn recover_quorum(group: &Group<'_>, member: Option<&str>, step: &mut
 }
 
 /// Makes `member` the leader without an election. Refused while any member accepts writes.
-fn force_leader(group: &Group<'_>, member: &str, step: &mut Step) -> Course {
+fn force_leader(
+    group: &Group<'_>,
+    member: &str,
+    recovery: &RecoverQuorum,
+    step: &mut Step,
+) -> Course {
+    if recovery.cluster_uid.as_ref() != Some(&group.wanted.cluster_uid) {
+        let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the Operation is meant for this Database";
+        return Refused("OtherCluster", why.to_owned());
+    }
     let members = &group.record.members;
     if !members
         .iter()
@@ -186,14 +196,10 @@ fn force_leader(group: &Group<'_>, member: &str, step: &mut Step) -> Course {
             params: Map::from_iter([("forceAfterTerm".to_owned(), json!(term))]),
         });
     } else {
-        let elections = members
-            .iter()
-            .filter_map(|it| group.status(&it.name)?.election.as_ref());
-        step.status.epoch = Some(
-            elections
-                .map(|it| it.term)
-                .fold(group.record.epoch, u64::max),
-        );
+        match term_to_replace(group, recovery, step) {
+            Ok(term) => step.status.epoch = Some(term),
+            Err(course) => return course,
+        }
         step.status.to = Some(member.to_owned());
     }
     Waits(
@@ -202,13 +208,53 @@ fn force_leader(group: &Group<'_>, member: &str, step: &mut Step) -> Course {
     )
 }
 
-/// Members that have data and can vote; `Err` until every other one is known to be lost.
-fn who_is_left<'a>(
-    group: &'a Group<'_>,
-    voters: &[&str],
-    takes_part: impl Fn(&str) -> bool,
+/// The newest term, if this is the outage that the Operation names and a regular election has had its chance.
+fn term_to_replace(
+    group: &Group<'_>,
+    recovery: &RecoverQuorum,
     step: &mut Step,
-) -> Result<Vec<&'a str>, Course> {
+) -> Result<u64, Course> {
+    let members = group.record.members.iter();
+    let term = members
+        .filter_map(|it| Some(group.status(&it.name)?.election.as_ref()?.term))
+        .fold(group.record.epoch, u64::max);
+    let now = group.snapshot.now;
+    let limit = ELECTION_SECONDS + group.record.lease_milliseconds.unwrap_or_default() / 1000;
+    let since = step.status.electing_since.as_ref();
+    let waited = since.map(|since| now.duration_since(since.0).as_secs().unsigned_abs());
+    // Failed promotions raise the term during the wait. A successful one ends the Operation.
+    let is_same_wait = waited.is_some_and(|seconds| seconds < 2 * limit);
+    if recovery.epoch != Some(term) && !is_same_wait {
+        let why = format!(
+            "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new Operation"
+        );
+        return Err(Refused("StaleEpoch", why));
+    }
+    if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
+        step.status.electing_since.get_or_insert(Time(now));
+        let why = format!(
+            "a majority is running, and has {limit} seconds to elect a leader without data loss"
+        );
+        return Err(Waits("Electing", why));
+    }
+    Ok(term)
+}
+
+fn can_vote(group: &Group<'_>, member: &str) -> bool {
+    let blocked = group.status(member).and_then(|it| it.blocked.as_ref());
+    group.is_running(member)
+        && blocked.is_none_or(|it| !matches!(&*it.reason, "ElectionStateLost" | "HistoryReplaced"))
+}
+
+/// Whether enough voters are running to elect a leader.
+fn has_majority(group: &Group<'_>) -> bool {
+    let voters = voters(group);
+    voters.iter().filter(|voter| can_vote(group, voter)).count() * 2 > voters.len()
+}
+
+/// Members that have data and can vote; `Err` until every other one is known to be lost.
+fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>, Course> {
+    let voters = voters(group);
     let mut plan = Plan::default();
     let (mut left, mut silent) = (vec![], None);
     for member in &group.record.members {
@@ -219,15 +265,20 @@ fn who_is_left<'a>(
         }
         match prove_loss(group, member, &mut plan) {
             Ok(true) => {}
-            Ok(false) if takes_part(name) => left.push(name),
-            // It forgot its votes, and will never lead.
+            Ok(false) if can_vote(group, name) => left.push(name),
+            // Its votes are lost or its history is replaced, so it cannot lead.
             Ok(false) if group.is_running(name) => {}
             Ok(false) | Err(_) => silent = silent.or(Some(name)),
         }
     }
     step.questions = plan.questions;
     let Some(silent) = silent else {
-        let nobody = || Waits("NothingLeft", "no member is heard that has data".to_owned());
+        let nobody = || {
+            Waits(
+                "NothingLeft",
+                "no reachable member can vote. See spec.recoverQuorum.member".to_owned(),
+            )
+        };
         return if left.is_empty() {
             Err(nobody())
         } else {

@@ -253,6 +253,10 @@ fn act(
     let (spec, uid) = (&operation.spec, operation.uid().unwrap_or_default());
     let (snapshot, wanted) = match active(facts, &spec.database) {
         Ok(database) => database,
+        // It would take effect during the next start, before all members are up.
+        Err(Waits("Stopped", why)) if spec.recover_quorum.is_some() => {
+            return Refused("Stopped", format!("{why}. Start it first"));
+        }
         Err(course) => return course,
     };
     let (groups, _) = groups(snapshot, wanted);
@@ -280,11 +284,8 @@ fn act(
         (_, Some((it, group)), ..) => maintain::maintain(group, &it.task, &uid, step),
         (_, _, Some(it), Some(group)) => leadership::switch_over(group, it, step),
         (_, _, None, Some(group)) if spec.recover_quorum.is_some() => {
-            let member = spec
-                .recover_quorum
-                .as_ref()
-                .and_then(|it| it.member.as_deref());
-            leadership::recover_quorum(group, member, step)
+            let recovery = spec.recover_quorum.clone().unwrap_or_default();
+            leadership::recover_quorum(group, &recovery, step)
         }
         _ => Refused(
             "NotSupported",

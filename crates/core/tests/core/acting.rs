@@ -156,16 +156,62 @@ fn a_majority_is_given_up_only_when_its_loss_is_proven() {
     assert!(world.condition("Ready").starts_with("True"));
 }
 
+/// A forced recovery that names the current cluster and epoch.
+fn force(world: &World, member: &str) -> Operation {
+    let status = world.database.status.as_ref().unwrap();
+    operation(&json!({"recoverQuorum": {
+        "acceptDataLoss": true, "member": member,
+        "clusterUid": status.cluster_uid, "epoch": status.groups[0].epoch,
+    }}))
+}
+
+/// The leader is silent, and the other two members have not elected one yet.
+fn electing() -> World {
+    let mut world = World::ready(Shape::Elected, json!({"members": 3}));
+    world.silent.insert("orders-0".into(), 99);
+    world
+}
+
+#[test]
+fn a_forced_recovery_is_refused_outside_the_outage_that_it_names() {
+    let mut world = electing();
+    let [mut foreign, mut stale, early] = ["orders-2"; 3].map(|member| force(&world, member));
+    foreign.spec.recover_quorum.as_mut().unwrap().cluster_uid = Some("other".into());
+    stale.spec.recover_quorum.as_mut().unwrap().epoch = Some(0);
+    for (mut act, reason) in [
+        (foreign, "OtherCluster"),
+        (stale, "StaleEpoch"),
+        (early, "Stopped"),
+    ] {
+        world.edit(json!({"stopped": reason == "Stopped"}));
+        assert_eq!(step(&world, &mut act).requests, []);
+        let failed = says(&act, "Failed");
+        assert!(failed.starts_with(&format!("True {reason}")), "{failed}");
+    }
+}
+
+#[test]
+fn a_forced_recovery_lets_a_running_majority_elect_first() {
+    let world = electing();
+    let mut act = force(&world, "orders-2");
+    for _ in 0..2 {
+        assert_eq!(step(&world, &mut act).requests, []);
+        assert!(says(&act, "Complete").starts_with("False Electing"));
+    }
+    let status = act.status.as_mut().unwrap();
+    status.electing_since.as_mut().unwrap().0 -= std::time::Duration::from_secs(70);
+    step(&world, &mut act);
+    assert_eq!(step(&world, &mut act).requests[0].member, "orders-2");
+}
+
 #[test]
 fn a_member_is_forced_to_lead_only_while_there_is_no_leader() {
-    let force =
-        |member| operation(&json!({"recoverQuorum": {"acceptDataLoss": true, "member": member}}));
     let mut world = World::ready(Shape::Elected, json!({"members": 3}));
     for (member, refusal) in [
         ("orders-2", "True NothingLost"),
         ("orders-9", "True NoSuchMember"),
     ] {
-        let mut act = force(member);
+        let mut act = force(&world, member);
         assert_eq!(step(&world, &mut act).requests, []);
         assert!(says(&act, "Failed").starts_with(refusal));
     }
@@ -174,7 +220,7 @@ fn a_member_is_forced_to_lead_only_while_there_is_no_leader() {
         world.remove_pod(lost);
     }
     world.step();
-    let mut act = force("orders-2");
+    let mut act = force(&world, "orders-2");
     assert_eq!(step(&world, &mut act).requests, []);
     let asked = step(&world, &mut act).requests;
     assert_eq!((asked.len(), asked[0].member.as_str()), (1, "orders-2"));

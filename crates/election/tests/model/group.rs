@@ -168,6 +168,7 @@ impl Group {
                 member,
                 Input::View(View {
                     lease: None,
+                    newest_term: 0,
                     generation,
                     voters,
                     learners,

@@ -158,3 +158,47 @@ fn a_rebuild_is_suspended_while_its_source_is_lost() {
     member.0.step(heartbeat(), due);
     assert!(is_rebuilding(&member));
 }
+
+fn view_with_term(newest_term: u64) -> Input {
+    Input::View(View {
+        generation: 3,
+        voters: voters(3),
+        newest_term,
+        ..View::default()
+    })
+}
+
+#[test]
+fn the_view_deposes_the_old_leader_while_the_forced_one_is_unreachable() {
+    let mut former = leader(3);
+    let now = former.0.wake_at();
+    former.step(view_with_term(100), now);
+    assert!(
+        former.0.writable_until() > now,
+        "an election is no recovery"
+    );
+    former.step(view_with_term(forced().0.stored().promised.epoch), now);
+    assert_eq!(former.0.writable_until(), 0);
+    assert_eq!(former.0.order().1, &Order::Fence);
+}
+
+#[test]
+fn a_replaced_member_neither_stands_nor_votes_until_it_joins_a_recovery() {
+    let (mut member, mut chosen) = (Member::start(1, stored(voters(3))), forced());
+    let term = chosen.0.stored().promised.epoch;
+    member.step(view_with_term(term), 0);
+    let (now, claim) = (100 * LEASE, Claim::LeaseOver);
+    assert_eq!(member.0.step(Input::Tick, now).messages, []);
+    assert_eq!(
+        member.hear(0, Message::Prepare { epoch: 6, claim }, now),
+        []
+    );
+    assert!(member.0.wake_at() > now);
+
+    let mut forced_next = sole_voter(1, member.0.stored().forced(id(1), term, 0, LEASE));
+    forced_next.step(view_with_term(term), 0);
+    assert!(forced_next.0.writable_until() > 0);
+
+    member.hear(2, Message::Heartbeat(next_heartbeat(&mut chosen, 1)), now);
+    assert!(!member.0.is_history_replaced());
+}

@@ -104,6 +104,7 @@ impl Member {
 fn wants(voters: Voters, durability: Durability) -> Input {
     Input::View(View {
         lease: None,
+        newest_term: 0,
         generation: 2,
         voters,
         learners: [].into(),

@@ -168,6 +168,7 @@ impl World {
             .collect();
         let view = View {
             lease: None,
+            newest_term: 0,
             generation: 1,
             voters: members.iter().map(|member| member.id).collect(),
             learners: BTreeSet::new(),

@@ -262,9 +262,9 @@ impl Elector {
         if refounds || self.has_founded() {
             let durability = self.wanted().unwrap_or_default().durability;
             let stored = if refounds {
-                self.participant
-                    .stored()
-                    .refounded(self.own, durability, self.lease)
+                let mut known = self.participant.stored().clone();
+                known.promised.epoch = known.promised.epoch.max(self.view.newest_term);
+                known.refounded(self.own, durability, self.lease)
             } else {
                 Stored::founder(self.own, durability, self.lease)
             };
@@ -365,10 +365,18 @@ impl Elector {
                 Durability::Quorum => DurabilityLevel::Quorum,
                 Durability::Async => DurabilityLevel::Async,
             });
+        let no_vote = self.participant.is_history_replaced().then(|| Blocked {
+            reason: "HistoryReplaced".to_owned(),
+            message: "a recovery has replaced this member's data, so it cannot vote or lead. Bring the last \
+                      leader back, or create an Operation with spec.recoverQuorum.member"
+                .to_owned(),
+        });
         let is_news = {
             let state = self.pilot.state.borrow();
             let known = (state.election.as_ref(), &state.register, state.leads);
-            known != (Some(order), &register, leads) || state.promises != promises
+            known != (Some(order), &register, leads)
+                || state.promises != promises
+                || state.no_vote != no_vote
         };
         if !is_news {
             return;
@@ -381,7 +389,7 @@ impl Elector {
                 state.ordered_at = Some(Instant::now());
             }
             state.election = Some(order.clone());
-            state.register = register;
+            (state.register, state.no_vote) = (register, no_vote);
             (state.leads, state.promises) = (leads, promises);
         });
     }

@@ -193,7 +193,12 @@ async fn carry_out(
         pilot.update_session(|session| session.finish(verb));
     }
     // Elections wait for the position, and clients for the news that there is a leader.
-    polls::ask_role(pilot, starts).await
+    let answered = polls::ask_role(pilot, starts).await;
+    if verb == Verb::Demote {
+        // Its health as the leader does not show that it can serve readers now.
+        pilot.poll_now.notify_one();
+    }
+    answered
 }
 
 /// Calls the verb, and again if a follower's engine is only slow to leave its leader: a busy machine must not cost it its

@@ -6,6 +6,7 @@
 use backlot_standard::link::Seed;
 use backlot_standard::request::Reason;
 use backlot_standard::result::Exit;
+use backlot_standard::status::Blocked;
 use backlot_standard::verb::{Lane, Verb};
 
 use crate::pilot::state::{SEEDED, verb_failed};
@@ -70,9 +71,10 @@ impl Pilot {
                 .1
                 .is_some_and(|it| it.lease_milliseconds.is_some());
         });
-        self.until(|state| !state.link.refounds || state.no_vote.is_some())
+        let is_lost = |blocked: &&Blocked| blocked.reason == "ElectionStateLost";
+        self.until(|state| !state.link.refounds || state.no_vote.iter().any(|it| is_lost(&it)))
             .await;
-        if let Some(blocked) = &self.state.borrow().no_vote {
+        if let Some(blocked) = self.state.borrow().no_vote.as_ref().filter(is_lost) {
             return Err(blocked.message.clone());
         }
         let (path, bytes) = (self.state_directory.join(SEEDED), serde_json::to_vec(&seed));
