@@ -136,6 +136,8 @@ pub struct Order {
     /// Whether `spec.copies` grants the backups of earlier namespaces with the same name.
     #[serde(default)]
     pub inherits_backups: bool,
+    /// The Database's `logArchive`. Only `false` lets an exhausted quota delete the log of retained backups.
+    pub log_archive: Option<bool>,
     /// Whether the cluster was created by a restore.
     #[serde(default)]
     pub is_restored: bool,

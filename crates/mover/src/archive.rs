@@ -1,7 +1,8 @@
 //! Brings logs from members' spools into the store, every minute.
 //!
 //! Invariants: a member lets a segment go only when the store has given back the same bytes; where copies of a
-//! segment differ the leader's counts, and the others are kept; a mark names a segment that is stored.
+//! segment differ the leader's counts until a mark covers it, and the others are kept; a mark names
+//! a segment that is stored.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 
 use crate::audit::Audit;
+use crate::fork::{End, differs, newest_segment};
 use crate::log::{Log, Mark};
 use crate::member::Member;
 use crate::{Site, Surroundings, sentence};
@@ -65,9 +67,11 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                 state.insert((audit, Log::of(&site, &site.uid)?.marks(0)?.pop()))
             };
             let mark = round(&site, last.as_ref(), || around.now()).inspect_err(|_| {
-                if let Some(last) = last.as_ref().filter(|_| cluster.is_stopping) {
+                if cluster.is_stopping {
                     // The engines may have stopped under an earlier archiver. A round empties the spools even then.
-                    if let Err(error) = mark_tail(&site, last, last.time) {
+                    if let Err(error) =
+                        Log::of(&site, &site.uid).and_then(|log| mark_tail(&log, None, 0))
+                    {
                         tracing::warn!(error = sentence(&error), "cannot mark the end of the log");
                     }
                 }
@@ -188,66 +192,75 @@ pub fn store_tail(
         log.is_authentic(&last)?,
         "the newest mark of the log is damaged"
     );
-    drain(&log, member, false, || around.now())?;
     // A restore ignores marks that are older than its backup, so the time advances where that is proven.
     let proven = tail
         .complete_until
         .unwrap_or(0)
         .min(around.now().as_second());
-    mark_tail(&site, &last, proven.max(last.time))?;
+    let is_last_leader = proven > last.time;
+    let spooled = member.segments()?;
+    let newest = newest_segment(&spooled, &last.segment);
+    // The engine has stopped, so only the content can reveal a fork that no round has seen.
+    let marked = newest.map(|it| it.min(&last.segment));
+    if let Some(name) = marked.filter(|it| is_last_leader && spooled.contains(it))
+        && with_room(|| differs(&log, member, name))?
+    {
+        drain(&log.start_next(&site)?, member, None, || around.now())?;
+    } else {
+        let replaces_after = is_last_leader.then_some(&*last.segment);
+        drain(&log, member, replaces_after, || around.now())?;
+        mark_tail(&log, newest, proven)?;
+    }
     // The agent may exit before it responds.
     drop(member.acknowledge_tail());
     Ok(())
 }
 
-/// Marks the newest stored segment with `time`.
-fn mark_tail(site: &Site, last: &Mark, time: i64) -> Result<()> {
-    let log = Log::of(site, &site.uid)?;
-    // Names of another length are not segments, but files such as a timeline's history.
-    let mut names = log.segments(&last.segment)?.into_keys();
-    let newest = names.rfind(|name| name.len() == last.segment.len());
-    match newest.map(|segment| Mark { time, segment }) {
-        Some(mark) if !log.marks(time)?.contains(&mark) => log.mark(&mark),
+/// Marks a member's last segment, or the newest stored one if a round has already emptied the spool.
+fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
+    let Some(last) = log.marks(0)?.pop() else {
+        return Ok(());
+    };
+    let stored = log.segments(&last.segment)?;
+    let newest = spooled.or_else(|| newest_segment(stored.keys(), &last.segment));
+    let time = time.max(last.time);
+    match newest.cloned().map(|segment| Mark { time, segment }) {
+        Some(mark) if mark.segment >= last.segment && mark != last => {
+            log.mark(&mark, log.lineage_of_mark(&last)?.as_deref())
+        }
         _ => Ok(()),
     }
 }
 
 /// Stores what members have, and answers how far the log is stored now; `last` is the newest mark so far.
 pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> Result<Mark> {
-    let log = Log::of(site, &site.uid)?;
+    let mut log = Log::of(site, &site.uid)?;
     let time = now().as_second();
-    let store = |force| {
-        let rotated = rotate(site, force);
-        let leader = rotated.as_ref().ok().map(|it| it.0);
-        let led = leader.map_or(Ok(()), |leader| drain(&log, leader, true, &now));
-        // They have what an earlier leader took with it. None of them holds up another, or the mark.
-        let others = site
-            .members
-            .iter()
-            .filter(|it| leader.is_none_or(|leader| leader.name() != it.name()));
-        for member in others.filter(|_| led.is_ok()) {
-            if let Err(error) = drain(&log, &**member, false, &now) {
-                tracing::warn!(
-                    member = member.name(),
-                    error = sentence(&error),
-                    "its spool is not emptied"
-                );
-            }
+    let mut store = |force: bool| -> Result<_> {
+        let mut end = End::read(&log, last)?;
+        let (leader, rotated) = rotate(site, force, &end.lineages)
+            .inspect_err(|_| drain_followers(site, &log, None, &now))?;
+        if !force && end.is_after(&rotated.segment) {
+            return Ok(None);
         }
-        let (_, segment) = led.and(rotated)?;
-        Ok::<_, anyhow::Error>(
-            log.segments(&segment)?
-                .contains_key(&segment)
-                .then_some(segment),
-        )
+        if with_room(|| end.is_abandoned(&log, leader, &rotated))? {
+            (log, end.mark) = (log.start_next(site)?, None);
+        }
+        let marked = end.mark.as_ref().map_or("", |it| &it.segment);
+        drain(&log, leader, Some(marked), &now)?;
+        drain_followers(site, &log, Some(leader.name()), &now);
+        let stored = log.segments(&rotated.segment)?;
+        Ok(stored.contains_key(&rotated.segment).then_some(rotated))
     };
-    let segment = match store(false)? {
-        Some(segment) => segment,
-        // An idle engine names a segment that may be of before the spool, or of another store.
+    let RotateLogOutput {
+        segment, lineage, ..
+    } = match store(false)? {
+        Some(rotated) => rotated,
+        // An idle engine names a segment that may be outdated, older than the spool, or in another store.
         None => store(true)?.context("the leader has not spooled its last segment")?,
     };
     let mark = Mark { time, segment };
-    log.mark(&mark)?;
+    log.mark(&mark, lineage.as_deref())?;
     if let Some(last) = last.filter(|last| last.segment == mark.segment && last.time < time) {
         // The new one says more. A store that removes nothing keeps both.
         let _ = log.unmark(last);
@@ -260,10 +273,15 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
 }
 
 /// The member that leads, and the last segment of its log.
-fn rotate(site: &Site, force: bool) -> Result<(&dyn Member, String)> {
+fn rotate<'a>(
+    site: &'a Site,
+    force: bool,
+    lineages: &[String],
+) -> Result<(&'a dyn Member, RotateLogOutput)> {
+    let params = json!({"force": force, "lineages": lineages.join(" ")});
     let (mut leaders, mut refusals) = (vec![], vec![]);
     for member in &site.members {
-        match member.call(Verb::RotateLog, &json!({"force": force}), None) {
+        match member.call(Verb::RotateLog, &params, None) {
             Ok(output) => leaders.push((&**member, output)),
             Err(error) => refusals.push(sentence(&error)),
         }
@@ -276,19 +294,37 @@ fn rotate(site: &Site, force: bool) -> Result<(&dyn Member, String)> {
             other.0.name()
         ),
         (Some((leader, output)), None) => {
-            let RotateLogOutput { segment } = serde_json::from_value(output)?;
+            let rotated: RotateLogOutput = serde_json::from_value(output)?;
             ensure!(
-                is_segment_name(&segment),
+                is_segment_name(&rotated.segment),
                 "{} names no segment",
                 leader.name()
             );
-            Ok((leader, segment))
+            Ok((leader, rotated))
         }
     }
 }
 
-/// Empties a spool.
-fn drain(log: &Log, member: &dyn Member, leads: bool, now: impl Fn() -> Timestamp) -> Result<()> {
+/// Followers have what an earlier leader could not hand over. A failure blocks neither the others nor the mark.
+fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() -> Timestamp) {
+    for member in site.members.iter().filter(|it| Some(it.name()) != leader) {
+        if let Err(error) = drain(log, &**member, None, &now) {
+            tracing::warn!(
+                member = member.name(),
+                error = sentence(&error),
+                "its spool is not emptied"
+            );
+        }
+    }
+}
+
+/// Empties a spool. A segment replaces a different, intact one only if its name sorts after `replaces_after`.
+fn drain(
+    log: &Log,
+    member: &dyn Member,
+    replaces_after: Option<&str>,
+    now: impl Fn() -> Timestamp,
+) -> Result<()> {
     let names = member.segments()?;
     let Some(first) = names.first() else {
         return Ok(());
@@ -300,7 +336,9 @@ fn drain(log: &Log, member: &dyn Member, leads: bool, now: impl Fn() -> Timestam
             let known = stored.get(name).map(|object| log.try_read(object));
             match known.transpose()?.flatten() {
                 Some(known) if known == content => Ok(()),
-                Some(_) if !leads => log.add_spare(name, &content, now()),
+                Some(_) if replaces_after.is_none_or(|marked| **name <= *marked) => {
+                    log.add_spare(name, &content, now())
+                }
                 _ => log.add(name, &content, now()),
             }
         })?;

@@ -7,7 +7,7 @@ use backlot_standard::backup::{ArchiveProblem, ArchiveReport};
 use jiff::Timestamp;
 
 use crate::Site;
-use crate::continuity::{first_gap, list_after};
+use crate::continuity::{describe_fork, first_gap, list_after};
 use crate::log::{Log, Segments, restored_bytes};
 use crate::repository::{Depth, Record, Repository, Snapshot};
 
@@ -47,13 +47,12 @@ impl Audit {
 
     /// Checks the log since the newest backup, and at longer intervals all backups and the older log.
     pub fn check(&mut self, site: &Site, now: Timestamp) -> Result<ArchiveReport> {
-        let log = Log::of(site, &site.uid)?;
         let files = site.store.below("snapshots").list()?;
         let is_current = self.last_full_check.as_ref().is_some_and(|(time, known)| {
             now.as_second() - time < FULL_CHECK_INTERVAL && *known == files
         });
         if !is_current || self.newest_damage.is_some() {
-            self.check_backups(site, &log)?;
+            self.check_backups(site)?;
             self.last_full_check = Some((now.as_second(), files));
         }
         let checked_at = self.last_full_check.as_ref().map(|it| it.0);
@@ -64,12 +63,21 @@ impl Audit {
                 ..ArchiveReport::default()
             });
         };
+        let log = Log::after(site, &newest)?;
         let (marks, mut segments) = list_after(&log, &newest)?;
         self.sample(&log, &segments)?;
         segments.retain(|_, object| !self.corrupt.contains(object));
-        let gap = first_gap(&newest, &marks, &segments);
-        let message = gap.as_ref().map(|gap| gap.describe(&newest.name));
-        let reachable = gap.map(|gap| gap.reachable.unwrap_or(newest.taken.finished.0));
+        let end = if log.generation < Log::of(site, &site.uid)?.generation {
+            Some(describe_fork(&log, &newest)?)
+        } else {
+            first_gap(&newest, &marks, &segments).map(|gap| {
+                (
+                    gap.reachable.unwrap_or(newest.taken.finished.0),
+                    gap.describe(&newest.name),
+                )
+            })
+        };
+        let (reachable, message) = end.unzip();
         Ok(ArchiveReport {
             checked_at,
             newest_backup: Some(newest.taken.finished.0.as_second()),
@@ -86,12 +94,14 @@ impl Audit {
         })
     }
 
-    fn check_backups(&mut self, site: &Site, log: &Log) -> Result<()> {
+    fn check_backups(&mut self, site: &Site) -> Result<()> {
         let repository = self.repository.reopen(site)?;
         let mut backups = repository.snapshots()?;
         backups
             .retain(|it| it.record.cluster_uid == site.uid && it.record.taken.log_from.is_some());
         self.newest = backups.last().map(|it| it.record.clone());
+        let generation = self.newest.as_ref().map(|it| it.log_generation);
+        backups.retain(|it| Some(it.record.log_generation) == generation);
         let Some((oldest, newest)) = backups.first().zip(backups.last()) else {
             return Ok(());
         };
@@ -101,7 +111,8 @@ impl Audit {
             reader = repository.reader()?;
         }
         self.newest_damage = reader.damage(newest, Depth::Presence)?;
-        let (mut marks, mut segments) = list_after(log, &oldest.record)?;
+        let (mut marks, mut segments) =
+            list_after(&Log::after(site, &oldest.record)?, &oldest.record)?;
         segments.retain(|_, object| !self.corrupt.contains(object));
         // A later gap limits the end of the recoverable range, not its start.
         let finished = |backup: &Snapshot| backup.record.taken.finished.0.as_second();

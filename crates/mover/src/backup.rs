@@ -13,11 +13,12 @@ use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::expiry::{free_space, maintain};
 use crate::log::Log;
 use crate::member::Member;
 use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
-use crate::store::WriteFailed;
-use crate::{Site, retention, sentence};
+use crate::store::{QuotaExhausted, WriteFailed};
+use crate::{Site, sentence};
 
 /// As many ids as fit into an outcome.
 const MOST_NAMED: usize = 230;
@@ -59,7 +60,7 @@ pub(crate) fn take(
     if !all.iter().any(|snapshot| is_ordered(&snapshot)) {
         if let Err(error) = write(site, &repository, order, draft, &now) {
             if error.is::<WriteFailed>()
-                && let Err(error) = free_space(site, order, now())
+                && let Err(error) = free_space(site, order, error.is::<QuotaExhausted>(), now())
             {
                 tracing::warn!(error = sentence(&error), "cannot free space in the store");
             }
@@ -103,6 +104,7 @@ fn write(
     draft: impl Fn(&Repository) -> Result<Given>,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
+    let log = Log::of(site, &site.uid)?;
     let started = Timestamp::from_second(now().as_second())?;
     let Given {
         draft,
@@ -115,6 +117,13 @@ fn write(
     let output: BackupOutput = serde_json::from_value(output)?;
     let is_named = output.log_from.as_deref().is_none_or(is_segment_name);
     ensure!(is_named, "{name} names no segment");
+    ensure!(
+        Log::of(site, &site.uid)?.generation == log.generation,
+        "the history of the database forked during the backup; take another"
+    );
+    if let Some((first, lineage)) = output.log_from.as_ref().zip(output.lineage.as_ref()) {
+        log.add_backup(first, lineage, finished)?;
+    }
     let record = Record {
         id: order.id.clone(),
         name: order.name.clone(),
@@ -134,6 +143,7 @@ fn write(
             rollover: output.segment_rollover.or(names.rollover),
             ..names
         }),
+        log_generation: log.generation,
         taken: Taken {
             snapshot: String::new(),
             member: name,
@@ -166,95 +176,4 @@ fn report_damage(repository: &Repository) -> Result<()> {
     problems.truncate(3);
     ensure!(problems.is_empty(), problems.join("; "));
     Ok(())
-}
-
-/// Repairs the repository and applies retention after a successful backup.
-fn maintain(site: &Site, repository: &Repository, order: &Order, now: Timestamp) -> Result<()> {
-    repository.repair()?;
-    if order.keep.is_none() {
-        return Ok(());
-    }
-    // The log is cut first, so that it outlives its backup by one cycle and a running restore can finish.
-    cut_log(site, repository)?;
-    repository.forget(&expired(&own_backups(site, repository, order)?, order, now))?;
-    repository.prune()?;
-    let is_foreign = |it: &Snapshot| it.record.cluster_uid == site.uid && !may_expire(it, order);
-    ensure!(
-        !repository.snapshots()?.iter().any(is_foreign),
-        "some belong to an earlier namespace with the same name, and retain all log since. An administrator adds \
-         the namespace as both `from` and `to` to spec.copies of the BackupStore"
-    );
-    Ok(())
-}
-
-/// Applies retention without a grace period, and deletes what failed backups have uploaded.
-fn free_space(site: &Site, order: &Order, now: Timestamp) -> Result<()> {
-    // A new handle, because threads of the failed upload may still report errors to the old one.
-    let repository = Repository::open(site)?.context("the repository is missing")?;
-    let own = own_backups(site, &repository, order)?;
-    if let Some(newest) = own.last().filter(|_| order.keep.is_some()) {
-        let expired = expired(&own, order, now);
-        if !expired.is_empty()
-            && repository
-                .reader()?
-                .damage(newest, Depth::Content)?
-                .is_none()
-        {
-            repository.forget(&expired)?;
-        }
-        cut_log(site, &repository)?;
-    }
-    repository.prune_now()
-}
-
-fn may_expire(backup: &Snapshot, order: &Order) -> bool {
-    order.inherits_backups || backup.record.belongs_to(order.namespace_uid.as_deref())
-}
-
-fn own_backups(site: &Site, repository: &Repository, order: &Order) -> Result<Vec<Snapshot>> {
-    let mut own = repository.snapshots()?;
-    own.retain(|it| it.record.cluster_uid == site.uid && may_expire(it, order));
-    Ok(own)
-}
-
-/// Deletes the log that precedes the cluster's oldest backup.
-fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
-    let records = repository.snapshots()?.into_iter().map(|it| it.record);
-    let starts = records
-        .filter(|it| it.cluster_uid == site.uid)
-        .filter_map(|it| it.taken.log_from);
-    starts
-        .min()
-        .map_or(Ok(()), |first| Log::of(site, &site.uid)?.cut(&first))
-}
-
-/// Returns the backups that neither `keep` nor the store's minimum retention covers.
-fn expired<'a>(all: &'a [Snapshot], order: &Order, now: Timestamp) -> Vec<&'a Snapshot> {
-    let Some(keep) = order.keep else {
-        return vec![];
-    };
-    // Every moment before the next one hangs on the first backup with a log: it stays as if a person had asked for it.
-    let first = all.iter().find(|it| it.record.taken.log_from.is_some());
-    let is_first = |it: &Snapshot| first.is_some_and(|first| first.record.id == it.record.id);
-    let age = |it: &Snapshot| {
-        (
-            it.record.taken.finished.0,
-            it.record.is_scheduled && !is_first(it),
-        )
-    };
-    let stays = retention::kept(&all.iter().map(age).collect::<Vec<_>>(), keep);
-    // Recovery to the start of the period needs the last backup before it.
-    let period_start = now.as_second() - i64::from(order.minimum_retention_days) * 86_400;
-    let deletable = match order.minimum_retention_days {
-        0 => all.len(),
-        _ => all
-            .iter()
-            .rposition(|it| it.record.taken.finished.0.as_second() <= period_start)
-            .unwrap_or(0),
-    };
-    let old = all[..deletable]
-        .iter()
-        .zip(stays)
-        .filter(|(_, stays)| !stays);
-    old.map(|(it, _)| it).collect()
 }

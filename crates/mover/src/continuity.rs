@@ -41,6 +41,20 @@ impl Gap {
     }
 }
 
+/// Returns the last time that the log of a backup reaches, and a description of the fork that has closed that log.
+pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, String)> {
+    let (marks, segments) = list_after(log, backup)?;
+    let reachable = first_gap(backup, &marks, &segments)
+        .map_or(marks.last().map(Mark::timestamp), |gap| gap.reachable)
+        .unwrap_or(backup.taken.finished.0);
+    let message = format!(
+        "the history of the database has forked, for example in a forced recovery. Backup {} can be restored up \
+         to {reachable}; a later state needs a backup that was taken after the fork",
+        backup.name
+    );
+    Ok((reachable, message))
+}
+
 /// Lists the marks and segments that follow a backup.
 pub(crate) fn list_after(log: &Log, backup: &Record) -> Result<(Vec<Mark>, Segments)> {
     let Some(first) = &backup.taken.log_from else {

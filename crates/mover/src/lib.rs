@@ -19,6 +19,8 @@ pub mod store;
 
 mod continuity;
 mod drafting;
+mod expiry;
+mod fork;
 mod set;
 
 use std::cell::Cell;

@@ -54,7 +54,7 @@ pub fn each(
 }
 
 fn log_until(site: &Site, record: &Record) -> Result<Option<Timestamp>> {
-    let (marks, segments) = list_after(&Log::of(site, &record.cluster_uid)?, record)?;
+    let (marks, segments) = list_after(&Log::after(site, record)?, record)?;
     let gap = first_gap(record, &marks, &segments);
     Ok(gap.map_or(marks.last().map(Mark::timestamp), |gap| gap.reachable))
 }

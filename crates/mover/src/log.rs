@@ -1,10 +1,13 @@
 //! A cluster's log in a store, beside its repository: `log/UID/segments/NAME=MILLISECONDS-BYTES` and
 //! `log/UID/marks/SECONDS=NAME`. A mark says that every write until then is in segments up to that one.
 //!
+//! When the cluster's history forks, the log continues in a new generation, `log/UID.N` (ADR 39). Marks and
+//! `backups/NAME=SECONDS` contain the lineages by which a fork is detected.
+//!
 //! An object is a nonce of 12 bytes, then zstd within ChaCha20-Poly1305 (RFC 8439), bound to its path below
 //! `log`. Invariant: none is ever overwritten; of two with the same segment's name the later counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -15,12 +18,14 @@ use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::Site;
+use crate::repository::Record;
 use crate::store::Store;
 
-/// The log of one cluster.
+/// One generation of a cluster's log.
 pub struct Log {
     store: Store,
-    uid: String,
+    directory: String,
+    pub(crate) generation: u32,
     key: LessSafeKey,
 }
 
@@ -47,15 +52,43 @@ impl Mark {
 pub type Segments = BTreeMap<String, String>;
 
 impl Log {
-    /// That of the cluster `uid` in a site's store.
+    /// The current generation of the cluster `uid`.
     pub fn of(site: &Site, uid: &str) -> Result<Self> {
+        let number = |name: &String| name.strip_prefix(uid)?.strip_prefix('.')?.parse().ok();
+        let directories = site.store.below("log").places()?;
+        Self::open(
+            site,
+            uid,
+            directories.iter().filter_map(number).max().unwrap_or(0),
+        )
+    }
+
+    /// The generation that continues a backup.
+    pub(crate) fn after(site: &Site, backup: &Record) -> Result<Self> {
+        Self::open(site, &backup.cluster_uid, backup.log_generation)
+    }
+
+    /// Closes this generation of the site's cluster, and returns the next.
+    pub(crate) fn start_next(&self, site: &Site) -> Result<Self> {
+        let next = Self::open(site, &site.uid, self.generation.saturating_add(1))?;
+        next.write("start", &[])?;
+        tracing::warn!(log = %next.store, "the history has forked; the log needs a new backup");
+        Ok(next)
+    }
+
+    pub(crate) fn open(site: &Site, uid: &str, generation: u32) -> Result<Self> {
+        let directory = match generation {
+            0 => uid.to_owned(),
+            _ => format!("{uid}.{generation}"),
+        };
         let password = hmac::Key::new(hmac::HMAC_SHA256, site.password.as_bytes());
         let key = hmac::sign(&password, format!("log/{uid}").as_bytes());
         let key =
             UnboundKey::new(&CHACHA20_POLY1305, key.as_ref()).map_err(|_| anyhow!("no key"))?;
         Ok(Self {
-            store: site.store.below("log").below(uid),
-            uid: uid.to_owned(),
+            store: site.store.below("log").below(&directory),
+            directory,
+            generation,
             key: LessSafeKey::new(key),
         })
     }
@@ -104,9 +137,39 @@ impl Log {
         Ok(objects.into_iter().filter_map(read).collect())
     }
 
-    /// Stores a mark.
-    pub fn mark(&self, mark: &Mark) -> Result<()> {
-        self.write(&mark.object(), &[])
+    /// Stores a mark, with a lineage that every later leader must have.
+    pub fn mark(&self, mark: &Mark, lineage: Option<&str>) -> Result<()> {
+        self.write(&mark.object(), lineage.unwrap_or_default().as_bytes())
+    }
+
+    /// Stores the lineage of a backup whose log starts at `first`.
+    pub(crate) fn add_backup(&self, first: &str, lineage: &str, finished: Timestamp) -> Result<()> {
+        let object = format!("backups/{first}={:012}", finished.as_second());
+        self.write(&object, lineage.as_bytes())
+    }
+
+    pub(crate) fn lineage_of_mark(&self, mark: &Mark) -> Result<Option<String>> {
+        self.lineage(&mark.object())
+    }
+
+    /// The lineages of the latest backup and of the most advanced one. They differ only after a fork.
+    pub(crate) fn lineages_of_backups(&self) -> Result<Vec<String>> {
+        let objects = self.store.below("backups").list()?;
+        let latest = objects.iter().max_by_key(|it| it.0.rsplit('=').next());
+        let mut lineages = vec![];
+        let chosen: BTreeSet<_> = latest.into_iter().chain(objects.last()).collect();
+        for (object, _) in chosen {
+            lineages.extend(self.lineage(&format!("backups/{object}"))?);
+        }
+        Ok(lineages)
+    }
+
+    /// A damaged object has no lineage, so that it does not block archiving.
+    fn lineage(&self, object: &str) -> Result<Option<String>> {
+        let text = self
+            .try_read(object)?
+            .and_then(|it| String::from_utf8(it).ok());
+        Ok(text.filter(|it| is_segment_name(it)))
     }
 
     /// Whether a mover wrote this mark, and it is undamaged.
@@ -129,7 +192,7 @@ impl Log {
         let marks = self.marks(0)?;
         let mut old = marks.iter().filter(|mark| *mark.segment < *first);
         old.try_for_each(|mark| self.unmark(mark))?;
-        for folder in ["segments", "spares"].map(|name| self.store.below(name)) {
+        for folder in ["segments", "spares", "backups"].map(|name| self.store.below(name)) {
             for (object, _) in folder.list()? {
                 if object.split_once('=').is_some_and(|(name, _)| name < first) {
                     folder.remove(&object)?;
@@ -137,6 +200,12 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// Removes all segments and marks.
+    pub(crate) fn clear(&self) -> Result<()> {
+        // It sorts after every valid name.
+        self.cut("~")
     }
 
     /// What an object holds.
@@ -186,7 +255,7 @@ impl Log {
     }
 
     fn bound(&self, object: &str) -> Aad<String> {
-        Aad::from(format!("{}/{object}", self.uid))
+        Aad::from(format!("{}/{object}", self.directory))
     }
 }
 

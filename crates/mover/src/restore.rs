@@ -39,7 +39,7 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     let (repository, all) = search::permitted(site, choice)?;
     let (snapshot, end) = search::select(site, (&repository, &all), choice, depth)?;
     let (record, taken) = (&snapshot.record, &snapshot.record.taken);
-    let log = Log::of(site, &record.cluster_uid)?;
+    let log = Log::after(site, record)?;
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
         // What was written while a backup was made need not be in it.
@@ -75,7 +75,7 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
 }
 
 fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> {
-    let log = Log::of(site, &volume.cluster_uid)?;
+    let (log, end) = search::end_after_volume(site, volume, choice)?;
     Ok(Found {
         restored: Restored {
             backup: volume.name.clone(),
@@ -83,7 +83,7 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
         },
         params: json!({"version": volume.version}),
         backup: None,
-        end: search::end_after_volume(site, volume, choice)?,
+        end,
         log,
     })
 }

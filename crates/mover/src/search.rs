@@ -8,7 +8,7 @@ use backlot_api::protection::Volume;
 use jiff::Timestamp;
 
 use crate::Site;
-use crate::continuity::{Gap, first_gap, list_after};
+use crate::continuity::{Gap, describe_fork, first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Depth, Reader, Record, Repository, Snapshot};
 
@@ -63,20 +63,18 @@ pub(crate) fn select<'a>(
     depth: Depth,
 ) -> Result<(&'a Snapshot, Option<Mark>)> {
     let chosen = choose(all, choice)?;
-    let Record {
-        name,
-        cluster_uid,
-        taken,
-        ..
-    } = &chosen.record;
-    let log = Log::of(site, cluster_uid)?;
+    let Record { name, taken, .. } = &chosen.record;
+    let log = log_for(site, &chosen.record, choice)?;
     let reader = repository.reader()?;
     let earlier = all.iter().rev().filter(|it| {
-        it.record.cluster_uid == *cluster_uid && it.record.taken.finished <= taken.finished
+        it.record.cluster_uid == chosen.record.cluster_uid
+            && it.record.taken.finished <= taken.finished
     });
     let mut bases: Vec<_> = earlier
         .clone()
-        .filter(|it| it.record.taken.log_from.is_some())
+        .filter(|it| {
+            it.record.taken.log_from.is_some() && it.record.log_generation == log.generation
+        })
         .collect();
     if choice.backup.is_some() {
         let has_target = choice.time.is_some() || choice.position.is_some();
@@ -88,8 +86,12 @@ pub(crate) fn select<'a>(
             ))
         );
     }
-    let has_log = !bases.is_empty()
-        && (taken.log_from.is_some() || !log.marks(taken.finished.0.as_second())?.is_empty());
+    let has_log = match bases.first() {
+        Some(base) if taken.log_from.is_none() => {
+            is_archived_past(&log, &base.record, taken.finished.0, choice)?
+        }
+        base => base.is_some(),
+    };
     let end = has_log.then(|| end_of_log(&log, name, taken.finished.0, choice.time));
     let end = end.transpose()?.flatten();
     if end.is_none() {
@@ -125,6 +127,38 @@ pub(crate) fn select<'a>(
     bail!(Refused(problems.join("; ")))
 }
 
+/// Returns the log that continues a backup, unless the request is for a state after a fork has closed that log.
+fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
+    let log = Log::after(site, backup)?;
+    if log.generation < Log::of(site, &backup.cluster_uid)?.generation {
+        let (reachable, fork) = describe_fork(&log, backup)?;
+        let is_before = choice.time.map_or(choice.backup.is_some(), |time| {
+            time <= reachable || backup.taken.log_from.is_none()
+        });
+        ensure!(is_before, Refused(format!("spec.restoreFrom.time: {fork}")));
+    }
+    Ok(log)
+}
+
+/// Whether to replay the log of `base` instead of restoring a later backup that has no log and ended at `finished`.
+///
+/// Archiving may have been off then, as in a mirror. A time in such a period gets that backup.
+fn is_archived_past(
+    log: &Log,
+    base: &Record,
+    finished: Timestamp,
+    choice: &Choice,
+) -> Result<bool> {
+    let (marks, segments) = list_after(log, base)?;
+    let Some(next) = marks.iter().position(|it| it.timestamp() >= finished) else {
+        return Ok(false);
+    };
+    Ok(choice
+        .time
+        .is_none_or(|time| time >= marks[next].timestamp())
+        || first_gap(base, &marks[..=next], &segments).is_none())
+}
+
 fn suggest_earlier<'a>(
     reader: &Reader<'_>,
     earlier: impl Iterator<Item = &'a Snapshot>,
@@ -140,15 +174,16 @@ fn suggest_earlier<'a>(
     Ok(None)
 }
 
-/// Returns the mark up to which the log is replayed on a volume snapshot. The engine would notice a gap only
+/// Returns the log and the mark up to which it is replayed on a volume snapshot. The engine would notice a gap only
 /// after it has modified the volume.
 pub(crate) fn end_after_volume(
     site: &Site,
     volume: &Volume,
     choice: &Choice,
-) -> Result<Option<Mark>> {
+) -> Result<(Log, Option<Mark>)> {
     if choice.time.is_none() {
-        return Ok(None);
+        // No segment is read, so the generation is irrelevant.
+        return Ok((Log::open(site, &volume.cluster_uid, 0)?, None));
     }
     let (_, all) = permitted(site, choice)?;
     let name = &volume.name;
@@ -162,14 +197,14 @@ pub(crate) fn end_after_volume(
             "spec.restoreFrom.time: the log does not reach back to {name}; leave the time out"
         ))
     })?;
-    let log = Log::of(site, &volume.cluster_uid)?;
+    let log = log_for(site, base, choice)?;
     let end = end_of_log(&log, name, volume.time, choice.time)?;
     if let Some(end) = &end
         && let Some(gap) = gap_before(&log, base, end, Depth::Content)?
     {
         bail!(Refused(gap.describe(&base.name)));
     }
-    Ok(end)
+    Ok((log, end))
 }
 
 fn is_explicit(choice: &Choice) -> bool {
@@ -306,7 +341,7 @@ pub fn read_segment(site: &Site, backup: &str, name: &str) -> Result<Option<Vec<
             all.len()
         );
     };
-    let log = Log::of(site, &record.cluster_uid)?;
+    let log = Log::after(site, record)?;
     if let Some(object) = log.segments(name)?.get(name) {
         return log.read(object).map(Some);
     }

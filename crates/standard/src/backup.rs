@@ -135,6 +135,9 @@ pub struct BackupOutput {
     /// Replaces `backup.segmentNames.rollover` where that depends on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_rollover: Option<u64>,
+    /// With `logFrom`: identifies the end of the backup in the engine's history, for `rotate-log`. Since 0.12.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
 }
 
 /// Output of `backup` with the part `begin`.
@@ -154,6 +157,15 @@ pub struct SetOutput {
 pub struct RotateLogOutput {
     /// Every write that was confirmed before the call is in this segment or in one before it.
     pub segment: String,
+    /// Identifies the start of the leader's timeline in the engine's history. Since 0.12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
+    /// Names in the spool that do not sort before this one belong to the leader's timeline. Since 0.12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline_from: Option<String>,
+    /// Whether the leader's history lacks one of `params.lineages`. Since 0.12.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub diverged: bool,
 }
 
 /// How a verb that a mover called has ended.

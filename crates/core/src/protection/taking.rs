@@ -300,6 +300,7 @@ fn order(
             .backup
             .as_ref()
             .and_then(|it| it.segment_names.clone()),
+        log_archive: settings.map(|settings| settings.policy.log_archive),
         keep: settings.map(|settings| settings.policy.keep.unwrap_or(Keep::USUAL)),
     }
 }

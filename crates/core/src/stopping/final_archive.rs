@@ -17,7 +17,8 @@ pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
 pub(crate) const NOT_ARCHIVED: &str = "FinalLogNotArchived";
 pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the \
-    members stopped before their log was archived. If the volumes still exist, repair the store and start the Database";
+    members stopped before their log was archived, or before a required backup. If the volumes still exist, \
+    check the store and start the Database";
 
 /// Whether the Database has a log that is being archived.
 pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
@@ -37,7 +38,8 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
         .and_then(|it| it.stop.as_ref());
     StopStatus {
         requested_at: previous.map_or(snapshot.now.into(), |it| it.requested_at.clone()),
-        log_archived: previous.is_some_and(|it| it.log_archived) || is_draining(snapshot),
+        log_archived: previous.is_some_and(|it| it.log_archived)
+            || is_draining(snapshot) && !has_problem(snapshot),
     }
 }
 
@@ -55,7 +57,7 @@ pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mu
     {
         return false;
     }
-    if snapshot.now.duration_since(requested_at) < TIMEOUT {
+    if snapshot.now.duration_since(requested_at) < TIMEOUT && !is_draining(snapshot) {
         return true;
     }
     plan.events.push(Event {
@@ -63,6 +65,17 @@ pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mu
         message: NOT_ARCHIVED_MESSAGE.to_owned(),
     });
     false
+}
+
+/// Whether no backup leads to the end of the log, as after a gap or a fork.
+fn has_problem(snapshot: &Snapshot) -> bool {
+    let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
+    members.any(|member| {
+        member
+            .archive
+            .as_ref()
+            .is_some_and(|it| it.problem.is_some())
+    })
 }
 
 fn is_draining(snapshot: &Snapshot) -> bool {

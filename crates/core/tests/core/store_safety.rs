@@ -298,3 +298,16 @@ fn a_deleted_database_without_its_secret_outlives_its_pods() {
         "{plan:?}"
     );
 }
+
+#[test]
+fn a_stop_before_the_backup_that_a_fork_needs_is_not_protected() {
+    let mut scene = protected();
+    scene.world.database.spec.stopped = true;
+    let problem = json!({"backupFinished": scene.now.as_second(), "message": "forked"});
+    scene.archive = read(json!({"draining": true, "problem": problem}));
+    assert_eq!(deleted(&plan(&mut scene)).len(), 3);
+    scene.world.objects.pods.clear();
+    plan(&mut scene);
+    scene.settle();
+    scene.assert("Protected", "False FinalLogNotArchived");
+}

@@ -67,6 +67,9 @@ pub struct Record {
     /// How the engine numbers its log segments.
     #[serde(default)]
     pub segment_names: Option<SegmentNames>,
+    /// The generation of the cluster's log that continues the backup.
+    #[serde(default)]
+    pub log_generation: u32,
     /// The rest.
     pub taken: Taken,
 }

@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 
 pub use clouds::credential;
 pub use quota::Quota;
+pub(crate) use quota::QuotaExhausted;
 
 /// The store rejected a write, possibly because it is full.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,18 @@ use anyhow::{Result, ensure};
 
 use super::Store;
 
+/// A write does not fit into the quota. Sizes are in MiB.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the namespace's quota is exhausted ({used} of {limit} MiB used). Reduce spec.backup.keep, turn \
+     spec.backup.logArchive off to discard the archived log, or ask an administrator to raise spec.quota of the \
+     BackupStore"
+)]
+pub(crate) struct QuotaExhausted {
+    used: u64,
+    limit: u64,
+}
+
 /// The quota of a namespace, shared by all threads of a mover.
 #[derive(Debug)]
 pub struct Quota {
@@ -37,10 +49,10 @@ impl Quota {
             let free = self.limit.saturating_sub(used);
             ensure!(
                 bytes <= free,
-                "the namespace's quota is exhausted ({} of {} MiB used). Reduce spec.backup.keep, or ask an \
-                 administrator to raise spec.quota of the BackupStore",
-                used.div_ceil(1 << 20),
-                self.limit.div_ceil(1 << 20)
+                QuotaExhausted {
+                    used: used.div_ceil(1 << 20),
+                    limit: self.limit.div_ceil(1 << 20)
+                }
             );
             *allowance = free.min(self.limit / 20).max(bytes);
         }

@@ -3,6 +3,7 @@
 
 mod backups;
 mod damage;
+mod forks;
 mod gaps;
 mod logs;
 mod real_stores;

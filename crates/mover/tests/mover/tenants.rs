@@ -135,3 +135,51 @@ fn backups_from_before_an_adoption_expire_with_consent() {
     }
     assert!(!log(&world).segments("").unwrap().contains_key("01"));
 }
+
+/// One backup and a log that leaves no room for a second backup of the present data.
+fn filled_by_the_log() -> World {
+    let mut world = led();
+    world.store = world
+        .store
+        .clone()
+        .with_quota("shop", Some(Arc::new(Quota::new(100_000))));
+    write(&world, "01");
+    world.back_up("first", 5).unwrap();
+    world.members[1]
+        .held()
+        .spool
+        .insert("01".into(), noise(1, 70_000));
+    write(&world, "02");
+    round(&world, None).unwrap();
+    world.hold(&noise(2, 40_000));
+    world
+}
+
+#[test]
+fn a_lower_keep_frees_the_log_of_the_first_backup() {
+    let world = filled_by_the_log();
+    world.hold(b"small");
+    world.back_up("second", 5).unwrap();
+    world.hold(&noise(2, 40_000));
+    world.back_up("third", 1).unwrap();
+}
+
+#[test]
+fn only_a_full_quota_with_archiving_off_discards_the_newest_log() {
+    let mut world = filled_by_the_log();
+    for (archives, days, fault, error) in [
+        (true, 0, Fault::None, "quota is exhausted"),
+        (false, 1, Fault::None, "quota is exhausted"),
+        (false, 0, Fault::FullAt(0), "refused on purpose"),
+    ] {
+        world.options = json!({"logArchive": archives, "minimumRetentionDays": days});
+        world.hold(&noise(2, if fault == Fault::None { 40_000 } else { 9 }));
+        world.faulty.set(fault);
+        let why = world.back_up("second", 1).unwrap_err().to_string();
+        assert!(why.contains(error), "{why}");
+        assert_eq!(log(&world).segments("").unwrap().len(), 2);
+    }
+    world.faulty.set(Fault::None);
+    world.hold(&noise(2, 40_000));
+    world.back_up("second", 1).unwrap();
+}

@@ -49,6 +49,8 @@ pub struct Held {
     pub is_away: bool,
     /// The last segment that was ended.
     pub last: Option<String>,
+    /// Lineages that its history contains. It reports the last.
+    pub history: Vec<&'static str>,
     pub rollover: Option<u64>,
     pub spool: BTreeMap<String, Vec<u8>>,
     pub tail: Option<LogTail>,
@@ -117,8 +119,9 @@ impl Member for Fake {
         let mut data = held.data[edge(share)..edge(share + 1)].to_vec();
         let (length, how) = held.breaks.unzip();
         data.truncate(length.unwrap_or(usize::MAX));
-        let output =
-            json!({"logFrom": held.last, "share": share, "segmentRollover": held.rollover});
+        let output = json!({
+            "logFrom": held.last, "share": share, "segmentRollover": held.rollover, "lineage": held.history.last(),
+        });
         Ok(Box::new(Given(Cursor::new(data), how, output)))
     }
 
@@ -126,7 +129,12 @@ impl Member for Fake {
         let mut held = self.reach()?;
         if verb == Verb::RotateLog {
             ensure!(held.leads, "{} does not lead", self.0);
-            return Ok(json!({"segment": held.last}));
+            let mut lineages = params["lineages"].as_str().unwrap_or("").split_whitespace();
+            return Ok(json!({
+                "segment": held.last, "lineage": held.history.last(),
+                "timelineFrom": held.last.as_ref().map(|it| &it[..1]),
+                "diverged": lineages.any(|it| !held.history.contains(&it)),
+            }));
         }
         if params["part"] == "backup" {
             held.given.clear();

@@ -3,19 +3,38 @@
 
 control() { pg_controldata . | sed -n "s/^$1: *//p"; }
 
+# switches SEGMENT: prints each ancestor of the segment's timeline, and the LSN at which it ended.
+switches() {
+  history=${1%????????????????}.history
+  { cat "../wal/$history" || cat "pg_wal/$history"; } 2> /dev/null |
+    awk '/^[0-9]/ { printf "%08X %s\n", $1, $2 }'
+}
+
 # link_wal LAST_SEGMENT: fills ../scan with the segments that recovery will read. pg_waldump cannot
 # follow a timeline switch, so all are linked under timeline 1. As in recovery, a later timeline
 # takes precedence over an earlier one, and the archive over the backup.
+# A segment that precedes the start of its timeline belongs to an abandoned one of the same number.
 link_wal() {
   rm -rf ../scan && mkdir ../scan
-  target=${1%????????????????}
-  ancestors=$(cat "pg_wal/$target.history" "../wal/$target.history" 2> /dev/null |
-    awk '/^[0-9]/ { printf "%08X\n", $1 }' | sort -u)
-  for timeline in $ancestors "$target"; do
+  size=$(control 'Bytes per WAL segment') begin=0/0
+  { switches "$1" && echo "${1%????????????????}"; } | while read -r timeline switch; do
     for file in ../db/pg_wal/"$timeline"???????????????? ../wal/"$timeline"????????????????; do
-      [ ! -e "$file" ] || ln -sf "$file" "../scan/00000001${file##*/"$timeline"}"
+      number=${file##*/"$timeline"}
+      [ -e "$file" ] || continue
+      [ $((0x$number)) -lt $(((0x${begin%/*} << 32) + 0x${begin#*/} / size)) ] ||
+        ln -sf "$file" "../scan/00000001$number"
     done
+    begin=$switch
   done
+}
+
+# is_past_fork LAST_SEGMENT: whether a volume snapshot has WAL that the target timeline abandoned.
+# Its pages may have those changes, and PostgreSQL checks only its last checkpoint.
+is_past_fork() {
+  newest=$(printf '%s\n' pg_wal/* | grep -E '/[0-9A-F]{24}$' | tail -n 1 | cut -c 8-15)
+  [ $((0x$newest)) -lt $((0x${1%????????????????})) ] || return 1
+  fork=$(switches "$1" | sed -n "s/^$newest //p")
+  [ -z "$fork" ] || pg_waldump -p pg_wal -t $((0x$newest)) -s "$fork" -n 1 > /dev/null 2>&1
 }
 
 # scan_wal LAST_SEGMENT [TIME]: sets `last_commit` to the position of the last transaction end up to

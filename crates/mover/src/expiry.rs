@@ -1,0 +1,168 @@
+//! Deletes the backups and the log that retention no longer covers.
+//!
+//! Invariant: nothing within the store's minimum retention is deleted.
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_api::job::Order;
+use jiff::Timestamp;
+
+use crate::log::Log;
+use crate::repository::{Depth, Repository, Snapshot};
+use crate::{Site, retention};
+
+/// Repairs the repository and applies retention after a successful backup.
+pub(crate) fn maintain(
+    site: &Site,
+    repository: &Repository,
+    order: &Order,
+    now: Timestamp,
+) -> Result<()> {
+    repository.repair()?;
+    if order.keep.is_none() {
+        return Ok(());
+    }
+    // The log is cut first, so that it outlives its backup by one cycle and a running restore can finish.
+    cut_log(site, repository)?;
+    repository.forget(&expired(
+        &own_backups(site, repository, order)?,
+        order,
+        false,
+        now,
+    ))?;
+    repository.prune()?;
+    ensure!(
+        !has_foreign_backups(site, repository, order)?,
+        "some belong to an earlier namespace with the same name, and retain all log since. An administrator adds \
+         the namespace as both `from` and `to` to spec.copies of the BackupStore"
+    );
+    Ok(())
+}
+
+/// Applies retention without a grace period, and deletes what failed backups have uploaded.
+pub(crate) fn free_space(
+    site: &Site,
+    order: &Order,
+    is_over_quota: bool,
+    now: Timestamp,
+) -> Result<()> {
+    // A new handle, because threads of the failed upload may still report errors to the old one.
+    let repository = Repository::open(site)?.context("the repository is missing")?;
+    let own = own_backups(site, &repository, order)?;
+    if let Some(newest) = own.last().filter(|_| order.keep.is_some()) {
+        let expired = expired(&own, order, is_over_quota, now);
+        let discards_log = is_over_quota
+            && order.log_archive == Some(false)
+            && !has_foreign_backups(site, &repository, order)?;
+        if (discards_log || !expired.is_empty())
+            && repository
+                .reader()?
+                .damage(newest, Depth::Content)?
+                .is_none()
+        {
+            repository.forget(&expired)?;
+            if discards_log {
+                discard_log(site, &own, order, now)?;
+            }
+        }
+        cut_log(site, &repository)?;
+    }
+    repository.prune_now()
+}
+
+fn may_expire(backup: &Snapshot, order: &Order) -> bool {
+    order.inherits_backups || backup.record.belongs_to(order.namespace_uid.as_deref())
+}
+
+fn own_backups(site: &Site, repository: &Repository, order: &Order) -> Result<Vec<Snapshot>> {
+    let mut own = repository.snapshots()?;
+    own.retain(|it| it.record.cluster_uid == site.uid && may_expire(it, order));
+    Ok(own)
+}
+
+fn has_foreign_backups(site: &Site, repository: &Repository, order: &Order) -> Result<bool> {
+    let is_foreign = |it: &Snapshot| it.record.cluster_uid == site.uid && !may_expire(it, order);
+    Ok(repository.snapshots()?.iter().any(is_foreign))
+}
+
+/// Deletes the log that no backup of the cluster can use.
+fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
+    let backups = repository.snapshots()?;
+    let current = Log::of(site, &site.uid)?.generation;
+    for generation in 0..=current {
+        let log = Log::open(site, &site.uid, generation)?;
+        let starts = backups
+            .iter()
+            .filter(|it| {
+                it.record.cluster_uid == site.uid && it.record.log_generation == generation
+            })
+            .filter_map(|it| it.record.taken.log_from.as_ref());
+        if let Some(first) = starts.min() {
+            log.cut(first)?;
+        } else if generation < current {
+            log.clear()?;
+        } else if let Some(last) = log.marks(0)?.pop() {
+            // The next backup may continue from here.
+            log.cut(&last.segment)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the log of these backups, except for generations that reach into the minimum retention.
+fn discard_log(site: &Site, backups: &[Snapshot], order: &Order, now: Timestamp) -> Result<()> {
+    for backup in backups {
+        let log = Log::after(site, &backup.record)?;
+        if order.minimum_retention_days == 0 || log.marks(retention_start(order, now))?.is_empty() {
+            log.clear()?;
+        }
+    }
+    Ok(())
+}
+
+/// Unix seconds at which the store's minimum retention starts.
+fn retention_start(order: &Order, now: Timestamp) -> i64 {
+    now.as_second() - i64::from(order.minimum_retention_days) * 86_400
+}
+
+/// Returns the backups that neither `keep` nor the store's minimum retention covers.
+fn expired<'a>(
+    all: &'a [Snapshot],
+    order: &Order,
+    is_over_quota: bool,
+    now: Timestamp,
+) -> Vec<&'a Snapshot> {
+    let Some(keep) = order.keep else {
+        return vec![];
+    };
+    // The first backup of a log generation is the only base for the times until the second, so it is retained like
+    // a manual one. An exhausted quota ends that if `keep` asks for no period.
+    let pins_first = !is_over_quota || keep.daily + keep.weekly + keep.monthly > 0;
+    let is_first = |backup: &Snapshot| {
+        let mut bases = all.iter().filter(|it| it.record.taken.log_from.is_some());
+        let first = bases.find(|it| it.record.log_generation == backup.record.log_generation);
+        pins_first && first.is_some_and(|it| it.record.id == backup.record.id)
+    };
+    let age = |it: &Snapshot| {
+        (
+            it.record.taken.finished.0,
+            it.record.is_scheduled && !is_first(it),
+        )
+    };
+    // The entry for the present lets backups age while new ones fail.
+    let ages: Vec<_> = all.iter().map(age).chain([(now, false)]).collect();
+    let stays = retention::kept(&ages, keep);
+    // Recovery to the start of the period needs the last backup before it.
+    let period_start = retention_start(order, now);
+    let deletable = match order.minimum_retention_days {
+        0 => all.len(),
+        _ => all
+            .iter()
+            .rposition(|it| it.record.taken.finished.0.as_second() <= period_start)
+            .unwrap_or(0),
+    };
+    let old = all[..deletable]
+        .iter()
+        .zip(stays)
+        .filter(|(_, stays)| !stays);
+    old.map(|(it, _)| it).collect()
+}
