@@ -68,6 +68,22 @@ controlPlaneNodes: false
 # silent is not. So many seconds later a member whose volume lies on that node's own disk is replaced by
 # one elsewhere, if all others are well and each has all data, not only a part of it.
 replaceAfterSeconds: 300
+# A DaemonSet that aborts client connections to a former leader (docs/failover.md#connection-reaper).
+# Recommended: without it, clients that set no timeouts hang after a node loss. It runs as root with NET_ADMIN
+# and SYS_ADMIN. It serves all namespaces, so enable it in only one installation per cluster.
+connectionReaper:
+  enabled: false
+  # An existing namespace with the Pod Security level `privileged` and the imagePullSecrets.
+  namespace: kube-system
+  # Where the container runtime mounts the pods' network namespaces. The default fits containerd and CRI-O.
+  netnsDirectory: /var/run/netns
+  # Must match every node that runs clients.
+  nodeSelector: {kubernetes.io/os: linux}
+  # Additional environment variables, such as KUBERNETES_SERVICE_HOST.
+  env: []
+  resources:
+    requests: {cpu: 10m, memory: 16Mi}
+    limits: {memory: 128Mi}
 networkPolicy:
   # Only the other replica and `metricsFrom` reach the operator's port 8080. What the operator itself
   # connects to is not limited: the API server, and the agents of members on port 7443.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::cache;
 use backlot_dev_cluster::process::passed_through;
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{Scene, profiles, scene};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::faults::restart_by;
 use backlot_e2e::kubectl::wait_for;
@@ -53,6 +53,7 @@ fn stock_clients_resume_however_late_the_route_moves() -> Result<()> {
                 restart_by(&database, leader, &block)
             })?;
         }
+        resume_after_node_loss(&scene, &database)?;
         scene.clean_up()?;
     }
     Ok(())
@@ -82,6 +83,27 @@ fn resume_after(database: &Database, what: &str, fault: impl Fn(&str) -> Result<
     Ok(())
 }
 
+/// The lost node closes no connection, so this depends on the connection reaper.
+fn resume_after_node_loss(scene: &Scene, database: &Database) -> Result<()> {
+    let leader_node = || database.node_of(&wait_for("a leader", LIMIT, || database.leader())?);
+    if !database.has_client_away_from(&leader_node()?) {
+        resume_after(database, "leaving the clients' node", |_| {
+            database.order("leave", &json!({"switchover": {}}))?;
+            database.wait_complete("leave")
+        })?;
+    }
+    let node = leader_node()?;
+    scene.kill_node(&node)?;
+    let lost = Instant::now();
+    // The reaper knows only the Database's own Service.
+    let resumed = wait_for_progress_of(database, |name| !name.starts_with("late"));
+    let took = lost.elapsed();
+    scene.restore_node(&node)?;
+    resumed.context("after a node loss")?;
+    println!("a node loss: all clients worked after {took:.1?}");
+    database.wait_ready(database.profile.members).map(drop)
+}
+
 /// Points the Service `late` at the current leader, and returns the leader's name.
 fn move_late_service(database: &Database) -> Result<String> {
     let kubectl = &database.kubectl;
@@ -100,6 +122,10 @@ fn move_late_service(database: &Database) -> Result<String> {
 
 /// Waits until every client has succeeded several more times.
 fn wait_for_progress(database: &Database) -> Result<()> {
+    wait_for_progress_of(database, |_| true)
+}
+
+fn wait_for_progress_of(database: &Database, includes: fn(&str) -> bool) -> Result<()> {
     let read = || -> Result<BTreeMap<String, u64>> {
         let cat = ["exec", database.client_pod(), "--", "cat", "/tmp/progress"];
         Ok(serde_json::from_str(&database.kubectl.run(&cat)?)?)
@@ -108,7 +134,7 @@ fn wait_for_progress(database: &Database) -> Result<()> {
     ensure!(!before.is_empty(), "the script starts no client");
     wait_for("progress of every client", Duration::from_mins(1), || {
         let mut stuck = read()?;
-        stuck.retain(|name, count| *count < before[name] + 3);
+        stuck.retain(|name, count| includes(name) && *count < before[name] + 3);
         ensure!(stuck.is_empty(), "stuck: {:?}", stuck.keys());
         Ok(Some(()))
     })

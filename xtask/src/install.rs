@@ -132,6 +132,10 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         // Nodes are lost often here, and nobody waits for them.
         "replaceAfterSeconds": 10,
         "certManager": true,
+        "connectionReaper": {"enabled": true, "netnsDirectory": cluster.pod_networks(), "env": [
+            {"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
+            {"name": "BACKLOT_NETNS_DIRECTORY", "value": "/netns/$(NODE)"},
+        ]},
         "exposure": {"domain": "db.test", "types": ["LoadBalancer", "NodePort", "PodAddress", "TLSRoute"],
             "gateway": {"namespace": NAMESPACE, "name": "outside", "port": 8443}},
         // There is no operator of Prometheus here.

@@ -35,6 +35,7 @@ member: election standard
 agent: election member standard
 kubeio:
 mover: api standard
+reaper: api kubeio
 operator: api core kubeio standard
 conform: api core mover operator standard testkit
 plan: api core standard

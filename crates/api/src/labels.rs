@@ -33,6 +33,8 @@ pub const LEFT: &str = "backlot.dev/left";
 pub const SET_ASIDE: &str = "backlot.dev/set-aside";
 /// On a volume: it was set to Retain because of `deletionPolicy: Retain`.
 pub const RETAINED: &str = "backlot.dev/retained";
+/// On the EndpointSlice of a leader that agents elect: the Service's cluster IP, for the connection reaper.
+pub const LEADER_SERVICE_IP: &str = "backlot.dev/leader-service-ip";
 /// On an EndpointSlice: lineage and epoch of the route, `<lineage>.<epoch>`; only ever raised.
 pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
 /// Annotation of a Service that is exposed: the keys of the others that Backlot has set, with commas.

@@ -2,7 +2,7 @@
 //! epoch, only ever upwards.
 
 use backlot_api::database::GroupStatus;
-use backlot_api::labels::ROUTE_EPOCH;
+use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -311,6 +311,11 @@ fn in_family(snapshot: &Snapshot, endpoints: &[Endpoint], family: &str) -> Vec<E
     endpoints.iter().filter_map(translate).collect()
 }
 
+fn cluster_ip<'a>(snapshot: &'a Snapshot, service: &str) -> Option<&'a str> {
+    let spec = named(&snapshot.objects.services, service)?.spec.as_ref()?;
+    spec.cluster_ip.as_deref().filter(|it| *it != "None")
+}
+
 /// The address family of a slice: that of its Service if possible, because kube-proxy uses no other.
 /// An empty slice retains its family. Returns `None` if there is neither a slice nor an endpoint.
 fn slice_family<'a>(
@@ -319,11 +324,9 @@ fn slice_family<'a>(
     endpoints: &[Endpoint],
     live: Option<&'a EndpointSlice>,
 ) -> Option<&'a str> {
-    let service = named(&snapshot.objects.services, service);
-    let cluster_ip = service.and_then(|it| it.spec.as_ref()?.cluster_ip.as_deref());
     let current = live.map(|slice| slice.address_type.as_str());
     let candidates = [
-        cluster_ip.filter(|it| *it != "None").map(family_of),
+        cluster_ip(snapshot, service).map(family_of),
         current,
         endpoints.first().map(|it| family_of(&it.address)),
     ];
@@ -347,7 +350,14 @@ fn write(
         return vec![];
     };
     let endpoints = in_family(snapshot, endpoints, family);
-    let object = build::slice(wanted, service, route, family, &endpoints);
+    let mut object = build::slice(wanted, service, route, family, &endpoints);
+    // Engines with their own elections keep serving clients on a former leader.
+    if wanted.manifest.elections == Elections::Agent
+        && service == names::service(&wanted.name)
+        && let Some(address) = cluster_ip(snapshot, service)
+    {
+        object.body["metadata"]["annotations"][LEADER_SERVICE_IP] = address.into();
+    }
     let Some(live) = live else {
         return vec![Write::Create(object)];
     };

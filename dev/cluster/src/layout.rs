@@ -39,6 +39,11 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// Has a folder per node with its pods' network namespaces, like `/var/run/netns` on a real node.
+    pub fn pod_networks(&self) -> PathBuf {
+        self.directory.join("netns")
+    }
+
     /// Checks the name and derives the rest.
     pub fn new(name: &str) -> Result<Self> {
         // Names of nodes follow the cluster's name; with such a name, one cluster's node would be

@@ -30,11 +30,11 @@ binding:
   uri: "postgresql://{username}:{password}@{host}:{port},{hosts}/{database}\
     ?target_session_attrs=read-write&connect_timeout=2"
   extra:
-    # For libpq: finds the leader by itself, and drops a dead node's connection just after a
-    # failover with the default lease. An earlier reconnect would wait for the dead node again.
+    # For libpq: finds the leader by itself, and gives up on a dead node. The timeout also ends a
+    # COPY whose server reads nothing for that long, so it must not be short (ADR 41).
     dsn: "host={host},{hostnames} port={port},{ports} dbname={database} user={username} \
       password={password} target_session_attrs=read-write connect_timeout=2 keepalives_idle=5 \
-      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=2300"
+      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=30000"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true"
     read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
@@ -47,7 +47,7 @@ tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property s
   extra:
     dsn: "host={host},{hostnames} port={port},{ports} dbname={database} user={username} \
       password={password} target_session_attrs=read-write connect_timeout=2 keepalives_idle=5 \
-      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=2300 sslmode=verify-full"
+      keepalives_interval=2 keepalives_count=3 tcp_user_timeout=30000 sslmode=verify-full"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true&sslmode=verify-full"
     read-uri: "postgresql://{username}:{password}@{hosts}/{database}\

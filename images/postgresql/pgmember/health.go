@@ -73,6 +73,9 @@ func health(req request) (result, error) {
 		trySyncLeader(req)
 	}
 	if report.Ready {
+		if err := createBallast(); err != nil {
+			logf("cannot reserve disk space for a promotion: %v", err)
+		}
 		return done, removeAll(inRunDir(startCountFile))
 	}
 	return done, nil
@@ -211,11 +214,13 @@ func (o observation) warnings() []string {
 func addUnreplicatedState(done *result, hasPeers bool) {
 	if slots := liveData().logicalSlots(); hasPeers && len(slots) > 0 {
 		done.Risks = append(done.Risks, risk{"leaderChange", "Logical replication slots are " +
-			"lost, and their consumers must resynchronize: " + strings.Join(slots, ", ")})
+			"lost when the leader changes, and their consumers must resynchronize: " +
+			strings.Join(slots, ", ")})
 	}
 	initForks := liveData().initForks()
 	if hasPeers && len(initForks) > 0 {
-		done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied"})
+		done.Risks = append(done.Risks, risk{"leaderChange",
+			"Unlogged tables are emptied when the leader changes"})
 	}
 	reset := modified(inRunDir(unloggedResetFile))
 	for _, fork := range initForks {

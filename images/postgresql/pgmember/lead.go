@@ -32,6 +32,9 @@ func promote(req request) (done result, err error) {
 	if !req.link.allowsWrites() {
 		return done, later("the link does not allow this database to accept writes yet")
 	}
+	if err := releaseBallast(); err != nil {
+		return done, err
+	}
 	epoch := param("EPOCH")
 	if epoch == "" {
 		epoch = os.Getenv("DB_EPOCH")
@@ -49,6 +52,9 @@ func promote(req request) (done result, err error) {
 	}
 	if !waitUntil(20*time.Second, isPromoted) {
 		return done, pending("the promotion is in progress")
+	}
+	if err := touch(inRunDir(wasLeaderFile)); err != nil {
+		return done, err
 	}
 	trySyncLeader(req)
 	if req.link.role != "" {

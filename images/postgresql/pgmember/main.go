@@ -28,8 +28,10 @@ var verbs = map[string]func(request) (result, error){
 var helpers = map[string]func(request) error{
 	"apply-settings":  applySettings,
 	"before-start":    beforeStart,
+	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,
 	"leader-conninfo": printLeaderConninfo,
+	"release-ballast": func(request) error { return releaseBallast() },
 	"supervise":       supervise,
 	"sync-leader":     printSyncLeader,
 	"upstream":        printUpstream,

@@ -127,7 +127,9 @@ func (c conninfo) sql(statement string) (string, error) {
 
 // upstreamConfig also makes the leader time out: a WAL sender that hangs can block a checkpoint.
 func (c conninfo) upstreamConfig() string {
-	return fmt.Sprintf("primary_conninfo = '%s options=-ctcp_user_timeout=10000'\n", c)
+	// These apply to members only. An application's logical replication keeps the defaults.
+	const timeouts = "-ctcp_user_timeout=10000 -cwal_sender_timeout=10s"
+	return fmt.Sprintf("primary_conninfo = '%s options=''%s'''\n", c, timeouts)
 }
 
 // passfileLine returns "" if the secret does not exist.

@@ -1,6 +1,6 @@
 //! Routes to a leader go upwards only, and absence changes nothing.
 
-use backlot_api::labels::ROUTE_EPOCH;
+use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
 use backlot_core::plan::Write;
 use backlot_core::snapshot::{Observed, Snapshot};
 use backlot_core::{routes, validate};
@@ -343,6 +343,8 @@ fn a_dual_stack_pod_is_routed_in_the_family_of_an_ipv6_service() {
     };
     assert_eq!(slice.body["addressType"], "IPv6");
     assert_eq!(slice.body["endpoints"][0]["addresses"], json!(["fd00::1"]));
+    let annotations = &slice.body["metadata"]["annotations"];
+    assert_eq!(annotations[LEADER_SERVICE_IP], "fd96::1");
 }
 
 #[test]

@@ -31,6 +31,18 @@ pub fn release(folder: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Makes the folder a mount point whose later submounts propagate into containers. Idempotent.
+pub fn make_shared(folder: &Path) -> Result<()> {
+    // Nodes start in parallel.
+    static LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _guard = LOCK.lock();
+    if !mounts_below(folder)?.iter().any(|path| path == folder) {
+        let options = ["--bind", "--make-shared"].map(Path::new);
+        run("mount", options.into_iter().chain([folder, folder]))?;
+    }
+    Ok(())
+}
+
 /// The places of mounts in the folder, outer mounts first.
 pub fn mounts_below(folder: &Path) -> Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("read the mount table")?;

@@ -53,6 +53,7 @@ impl NodePrograms {
         network::ensure_node(node)?;
         network::connect(node)?;
         hierarchies.create(&node.cgroup())?;
+        share_pod_networks(node)?;
         self.containerd.ensure(layout, hierarchies)?;
         let is_up = || ctr(node, &["version"]).is_ok();
         self.containerd
@@ -78,11 +79,31 @@ impl NodePrograms {
     }
 }
 
+/// Makes containerd mount the pods' network namespaces where a DaemonSet can follow them.
+fn share_pod_networks(node: &Node) -> Result<()> {
+    let directory = node.layout.pod_networks().join(node.name);
+    let state = node
+        .directory()
+        .join("containerd-state/io.containerd.grpc.v1.cri");
+    fs::create_dir_all(&directory)?;
+    fs::create_dir_all(&state)?;
+    mounts::make_shared(&node.layout.pod_networks())?;
+    if !state.join("netns").exists() {
+        std::os::unix::fs::symlink(directory, state.join("netns"))?;
+    }
+    Ok(())
+}
+
 /// Takes a node's processes, mounts and network away as a power cut would, and leaves what is on
 /// its disks.
 pub fn crash(node: &Node, hierarchies: &Hierarchies) -> Result<()> {
     hierarchies.kill(&node.cgroup())?;
     mounts::release(&node.directory())?;
+    let pod_networks = node.layout.pod_networks().join(node.name);
+    mounts::release(&pod_networks)?;
+    if pod_networks.exists() {
+        fs::remove_dir_all(&pod_networks)?;
+    }
     shared::forget(node)?;
     // Nothing of these outlives a real machine's restart.
     let directory = node.directory();
@@ -154,7 +175,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{image}"
   restrict_oom_score_adj = true
-  # So they go away with the node's folder.
+  # Separates the nodes' network namespaces.
   netns_mounts_under_state_dir = true
   [plugins."io.containerd.grpc.v1.cri".containerd]
     snapshotter = "overlayfs"

@@ -87,7 +87,8 @@ TUNNEL="host=127.2.0.1 port=7446 user=$LINK_USER application_name=$LINK_SLOT ssl
 gssencmode=disable connect_timeout=5"
 # from_peer: as `upstream`, of a mirror's leader. Its readers keep no dead rows at the peer.
 from_peer() {
-  printf '%s\n' "primary_conninfo = '$TUNNEL passfile=/run/db/passfile'" \
+  printf '%s\n' \
+    "primary_conninfo = '$TUNNEL passfile=/run/db/passfile options=-cwal_sender_timeout=10s'" \
     "primary_slot_name = $LINK_SLOT" 'hot_standby_feedback = off'
 }
 # meet_peer, then peer -c COMMAND…: replication commands at the tunnel's other end.
@@ -105,7 +106,10 @@ link_sql() {
 leader() { sql -d "$(pgmember leader-conninfo) dbname=postgres replication=database" "$@"; }
 # require_sql: retries the verb later if the server is a standby that accepts no queries yet.
 accepts_sql() { grep -qs '^ready' /data/db/postmaster.pid; }
-require_sql() { accepts_sql || later "$DB_SELF_ID does not accept queries yet" 1; }
+require_sql() {
+  accepts_sql || later "$DB_SELF_ID accepts no queries yet. If this lasts, end the leader's \
+transactions with over 64 subtransactions (see pg_stat_activity and pg_prepared_xacts)" 1
+}
 # SQL that ends when the engine has read its files again.
 RELOAD='select pg_conf_load_time() as before, pg_reload_conf() \gset
 \i /db/lib/reloaded.sql'

@@ -98,7 +98,6 @@ wal_level = logical
 max_wal_senders = 20
 max_replication_slots = 20
 primary_slot_name = '$(slot)'
-wal_sender_timeout = 10s
 wal_receiver_timeout = 10s
 wal_retrieve_retry_interval = 200ms
 restart_after_crash = off

@@ -1,0 +1,121 @@
+//! `backlot-reaper`: aborts the connections that a node's pods still have to a former leader.
+//!
+//! A lost node and a process that is blocked on its volume close no connections, so clients without
+//! timeouts would wait for 15 minutes or indefinitely. See ADR 41.
+
+mod leaders;
+mod sockets;
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result};
+use backlot_api::labels::MANAGED_BY_VALUE;
+use backlot_kubeio::deadline;
+use clap::Parser;
+use futures::StreamExt as _;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::runtime::watcher;
+use kube::{Api, Client};
+
+use leaders::{LeaderChange, Leaders};
+use sockets::SocketTable;
+
+/// Pause between sweeps after a leader change. A handshake that outlasts it is aborted.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// The main thread never leaves the node's network namespace.
+const NODE_NAMESPACE: &str = "/proc/self/ns/net";
+
+/// Aborts client connections to a former database leader.
+#[derive(Parser)]
+struct Settings {
+    /// Directory in which the container runtime mounts the pods' network namespaces.
+    #[arg(long, env = "BACKLOT_NETNS_DIRECTORY", default_value = "/netns")]
+    netns_directory: PathBuf,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let directory = Settings::parse().netns_directory;
+    tracing_subscriber::fmt().json().init();
+    network_namespaces(&directory)?;
+    sockets::self_test(Path::new(NODE_NAMESPACE)).context(
+        "cannot abort connections on this node. That needs the capabilities NET_ADMIN and \
+         SYS_ADMIN, and Linux 5.4 or later with CONFIG_INET_DIAG_DESTROY",
+    )?;
+    let (changes, receiver) = mpsc::channel();
+    thread::spawn(move || sweep_after_changes(&directory, &receiver));
+
+    let client = deadline::with_deadlines(&Client::try_default().await?);
+    let selector = format!("endpointslice.kubernetes.io/managed-by={MANAGED_BY_VALUE}");
+    let config = watcher::Config::default()
+        .labels(&selector)
+        .timeout(deadline::WATCH_SECONDS);
+    let mut events = watcher(Api::<EndpointSlice>::all(client), config).boxed();
+    let mut leaders = Leaders::default();
+    while let Some(event) = events.next().await {
+        match event.map(|event| leaders.update(&event, Instant::now())) {
+            Ok(Some(change)) => changes.send(change)?,
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot watch EndpointSlices");
+                // A longer backoff would delay the failovers that follow an API outage.
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn network_namespaces(directory: &Path) -> Result<Vec<PathBuf>> {
+    let entries =
+        fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))?;
+    let pods = entries.flatten().map(|entry| entry.path());
+    Ok(pods.chain([NODE_NAMESPACE.into()]).collect())
+}
+
+fn sweep_after_changes(directory: &Path, receiver: &mpsc::Receiver<LeaderChange>) {
+    while let Ok(first) = receiver.recv() {
+        let (mut changes, mut handshakes) = (vec![first], HashSet::new());
+        while !changes.is_empty() {
+            let namespaces =
+                network_namespaces(directory).inspect_err(|error| tracing::warn!("{error:#}"));
+            for namespace in namespaces.unwrap_or_default() {
+                if let Err(error) = sweep(&namespace, &changes, &mut handshakes) {
+                    tracing::warn!(?namespace, %error, "cannot check this pod's connections");
+                }
+            }
+            changes.retain(|change| !change.is_over(Instant::now()));
+            thread::sleep(SWEEP_INTERVAL);
+            changes.extend(receiver.try_iter());
+        }
+    }
+}
+
+/// `handshakes` collects the sockets that a sweep has seen connecting.
+fn sweep(
+    namespace: &Path,
+    changes: &[LeaderChange],
+    handshakes: &mut HashSet<[u8; 8]>,
+) -> Result<()> {
+    let table = SocketTable::enter(namespace)?;
+    for connection in table.connections()? {
+        let peer = connection.peer();
+        let mut matching = changes.iter().filter(|it| it.addresses.contains(&peer));
+        let cause = match &connection.activity {
+            Some(activity) => matching.find(|it| it.is_stale(activity)),
+            // The service proxy may not have applied the change yet.
+            None => matching
+                .next()
+                .filter(|_| !handshakes.insert(connection.cookie())),
+        };
+        if let Some(change) = cause {
+            table.abort(&connection)?;
+            tracing::info!(service = change.service, client = %connection.local(), "aborted a connection");
+        }
+    }
+    Ok(())
+}
