@@ -43,6 +43,14 @@ pub fn is_pair(staging: &Database, owner: &Database) -> bool {
         && owners.any(|it| Some(&it.uid) == owner.metadata.uid.as_ref())
 }
 
+/// The Database whose `logArchive` setting a staging Database's members follow, so that they need no
+/// restart after the switch. `None` with a mask, whose log would contain the unmasked data.
+pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
+    let owner = &*snapshot.objects.counterpart.as_ref()?.database;
+    let from = snapshot.database.spec.restore_from.as_ref()?;
+    (is_pair(&snapshot.database, owner) && from.mask_image.is_none()).then_some(owner)
+}
+
 /// The staging Database of the snapshot's Database.
 pub(crate) fn of(snapshot: &Snapshot) -> Option<&Counterpart> {
     let counterpart = snapshot.objects.counterpart.as_ref();

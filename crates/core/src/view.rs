@@ -136,8 +136,8 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
 
 fn archives(snapshot: &Snapshot, wanted: &Wanted) -> bool {
     let backup = wanted.manifest.backup.as_ref();
-    protection::wants_archive(&snapshot.database).is_some()
-        && backup.is_some_and(|it| it.spool.is_some())
+    let owner = crate::staging::archiving_target(snapshot).unwrap_or(&snapshot.database);
+    protection::wants_archive(owner).is_some() && backup.is_some_and(|it| it.spool.is_some())
 }
 
 fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {

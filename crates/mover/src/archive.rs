@@ -58,7 +58,12 @@ pub fn run(clusters: &[Cluster], around: &'static impl Surroundings) -> anyhow::
 pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
     let (mut state, mut failures) = (None, 0);
     loop {
-        let done = around.site(cluster).and_then(|site| {
+        let done = around.site(cluster).and_then(|mut site| {
+            let due = around.now() + PAUSE;
+            // Every member must receive the announcement of a shutdown.
+            if !cluster.is_stopping {
+                omit_silent_members(&mut site);
+            }
             let (audit, last) = if let Some(state) = &mut state {
                 state
             } else {
@@ -85,7 +90,7 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                 site.members
                     .iter()
                     .for_each(|member| drop(member.report(&report)));
-                wait_for_segments(&site, around);
+                wait_for_segments(&site, due, around);
             }
             Ok(())
         });
@@ -109,16 +114,32 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
     }
 }
 
+/// Probes all members at once, so that an unreachable one costs one timeout per round, not one per request.
+fn omit_silent_members(site: &mut Site) {
+    let responsive: Vec<_> = std::thread::scope(|scope| {
+        let members = site.members.iter();
+        let probes: Vec<_> = members
+            .map(|it| scope.spawn(|| it.segments().map(|_| it.clone())))
+            .collect();
+        let results = probes.into_iter().filter_map(|probe| probe.join().ok());
+        let log =
+            |error: &anyhow::Error| tracing::warn!(error = sentence(error), "skipping a member");
+        results.filter_map(|it| it.inspect_err(log).ok()).collect()
+    });
+    if !responsive.is_empty() {
+        site.members = responsive;
+    }
+}
+
 /// Waits until the next round is due, or a spool has a backlog.
-fn wait_for_segments(site: &Site, around: &impl Surroundings) {
-    let due = around.now() + PAUSE;
-    while around.now() < due {
+fn wait_for_segments(site: &Site, due: Timestamp, around: &impl Surroundings) {
+    loop {
         around.pause(AGAIN);
         let spool = site
             .members
             .iter()
             .find_map(|member| member.segments().ok());
-        if spool.is_some_and(|names| names.len() >= BACKLOG) {
+        if around.now() >= due || spool.is_some_and(|names| names.len() >= BACKLOG) {
             return;
         }
     }

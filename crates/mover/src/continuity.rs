@@ -35,7 +35,7 @@ impl Gap {
             |time| format!("The last time that can be restored from backup {backup} is {time}"),
         );
         format!(
-            "log segment {} is missing or damaged in the store. {reachable}",
+            "log segment {} is missing or damaged; members discard segments when their volume is nearly full. {reachable}",
             self.segment
         )
     }

@@ -37,7 +37,7 @@ binding:
       keepalives_interval=2 keepalives_count=3 tcp_user_timeout=30000"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true"
-    read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
+    read-uri: "postgresql://{username}:{password}@{hosts},{host}:{port}/{database}\
       ?target_session_attrs=prefer-standby&connect_timeout=2"
 tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property sslrootcert.
   port: postgresql
@@ -50,7 +50,7 @@ tls: # libpq finds the binding's ca.crt by PGSSLROOTCERT, JDBC by the property s
       keepalives_interval=2 keepalives_count=3 tcp_user_timeout=30000 sslmode=verify-full"
     jdbc-url: "jdbc:postgresql://{host}:{port},{hosts}/{database}\
       ?targetServerType=primary&connectTimeout=2&tcpKeepAlive=true&sslmode=verify-full"
-    read-uri: "postgresql://{username}:{password}@{hosts}/{database}\
+    read-uri: "postgresql://{username}:{password}@{hosts},{host}:{port}/{database}\
       ?target_session_attrs=prefer-standby&connect_timeout=2&sslmode=verify-full"
     sslmode: verify-full
     sslrootcert: ca.crt

@@ -54,6 +54,12 @@ func clone(req request) (done result, err error) {
 	if err := rewind(req, leader, state.lineage); err != nil {
 		logf("taking a base backup instead of rewinding: %v", err)
 		if err := baseBackup(req, leader); err != nil {
+			if canFollowUnrepaired(state.lineage) {
+				logf("%v", err)
+				done.Warnings = []string{"Damaged pages were not repaired, because the leader's " +
+					"data cannot be copied. See this member's log."}
+				return done, removeAll(cloneDir().path())
+			}
 			return done, err
 		}
 	}

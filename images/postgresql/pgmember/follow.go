@@ -14,7 +14,8 @@ func follow(req request) (result, error) {
 	if req.intent != "follower" {
 		return result{}, later("no other member is the leader yet")
 	}
-	if evidence := readOptional(inRunDir(corruptionFile)); evidence != "" {
+	evidence := readOptional(inRunDir(corruptionFile))
+	if evidence != "" && (evidence != checksumMessage || leaveForRepair(req)) {
 		return result{}, needsClone(req, evidence)
 	}
 	changed, err := connectToLeader(req)

@@ -9,13 +9,12 @@ import (
 
 const healthSQL = `select ` + isStreamingSQL + ` as streaming,
   case when pg_is_in_recovery() then pg_get_wal_replay_pause_state() end as replay,
-  substring(current_setting('synchronous_standby_names') from 'ANY (\d+)') as acks_needed,
+  ` + acksNeededSQL + ` as acks_needed,
   (select count(*) from pg_stat_replication where sync_state = 'quorum') as acks_available,
   (select string_agg(application_name, ' ') from pg_stat_replication where state = 'streaming')
     as standbys,
   (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2) as xid_age,
-  (select sum(pg_stat_get_db_checksum_failures(oid))
-    from (select oid from pg_database union all select 0) databases) as checksum_failures,
+  ` + checksumFailuresSQL + ` as checksum_failures,
   (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
     where wal_status = 'lost' and not %s) as invalidated_slots`
 
@@ -127,7 +126,8 @@ func (o observation) verdict() healthReport {
 	}
 	if o.follows && o.hasChecksumFailures() {
 		report.Ready = false
-		report.add("DataCorrupt", checksumMessage)
+		report.add("DataCorrupt", checksumMessage+"; the member is rebuilt once the leader has "+
+			"no checksum failures in pg_stat_database and enough other followers")
 	}
 	if o.status["replay"] == "paused" {
 		report.Process, report.Ready = o.needsRestart(), false

@@ -463,3 +463,21 @@ fn a_member_leads_alone_only_after_a_person_gave_up_the_others() {
     assert_eq!(report["state"], "done", "{report}");
     group.members[left].wait("it leads alone", || takes_writes(&group.members[left]));
 }
+
+#[test]
+fn a_delayed_leader_without_a_cpu_limit_raises_its_lease() {
+    let group = Group::start();
+    let leader = &group.members[group.wait_for_leader(None)];
+    let pilot = leader.pilot();
+    leader.wait("a longer lease", || {
+        for (signal, millis) in [(Signal::SIGSTOP, 650), (Signal::SIGCONT, 700)] {
+            kill(pilot, signal).unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(millis));
+        }
+        leader
+            .status()
+            .election
+            .and_then(|it| it.lease_milliseconds)
+            == Some(10_000)
+    });
+}

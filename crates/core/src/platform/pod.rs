@@ -44,6 +44,9 @@ struct Resources {
     limits: BTreeMap<String, Value>,
 }
 
+/// Without a request, a member has the lowest CPU weight on its node, and its own backup can starve it.
+const MEMBER_CPU_REQUEST: &str = "50m";
+
 /// What a pod is for, which determines the defaults it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workload {
@@ -202,6 +205,9 @@ impl Resources {
                     (None, _) => {}
                 }
             }
+        }
+        if workload != Workload::Auxiliary {
+            set_if_absent(&mut resources["requests"], "cpu", MEMBER_CPU_REQUEST);
         }
     }
 }

@@ -197,6 +197,8 @@ fn a_pull_error_names_the_secrets_and_their_namespace() {
 #[test]
 fn a_cpu_request_needs_no_limit_and_cannot_exceed_one() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    let container = &pod(&world, "orders-0")["spec"]["containers"][0];
+    assert_eq!(container["resources"]["requests"]["cpu"], "50m");
     world.edit(json!({"resources": {"cpuRequest": "250m"}}));
     world.settle();
     let resources = &pod(&world, "orders-0")["spec"]["containers"][0]["resources"];

@@ -2,7 +2,9 @@
 # shellcheck shell=sh disable=SC2034
 . /db/lib/sdk.sh
 DATA=/data/db
-KEPT=/data/meta/position # epoch, position and size of the files, as `measure` found them last
+KEPT=/data/meta/position # epoch, position, and size and names of the files at the last `measure`
+AOF=$DATA/appendonlydir
+AOF_LINKS=/data/meta/aof # hard links to those files, which outlast a rewrite
 RESUME=$DATA/resume      # exists if the engine was asked to write dump.rdb at its last stop
 LOADING=/run/db/loading  # exists from a start until the engine has loaded its data
 NOBODY='127.0.0.1 1'     # a leader that never answers: its follower takes no writes
@@ -111,25 +113,50 @@ are_old() {
 # nothing of it down. So what was measured last is kept, and what the files have grown by since is
 # added: not exact, but two members differ by what one had not received.
 measure() {
-  position='' kept_epoch='' kept=0 size=0
+  position='' kept_epoch='' kept=0 size=0 measured=''
   if [ -z "$held" ] || [ "$loading" != 0 ] || [ "$master_sync_in_progress" != 0 ]; then return 0; fi
   position=0
   [ "$held" = yes ] || return 0
   position=$((before + master_repl_offset))
-  [ ! -s $KEPT ] || read -r kept_epoch kept size < $KEPT
+  [ ! -s $KEPT ] || read -r kept_epoch kept size measured < $KEPT
   if [ -n "${DB_LINK_ROLE-}" ] && [ "$master_repl_offset $repl_backlog_active" = '0 1' ]; then
     for named in "$master_replid2" "$master_replid"; do
       named=${named#????????????}
       case $named in "$NAMED"*[!0]*) position=$((0x$named)) ;; esac
     done
   elif [ "$role $master_repl_offset $kept_epoch" = "slave 0 ${foreign:-$marked}" ]; then
-    kept=$((aof_current_size > size ? kept + aof_current_size - size : kept))
+    grown=$(size_without_rewrite) || grown=$aof_current_size
+    kept=$((grown > size ? kept + grown - size : kept))
     position=$((kept > position ? kept : position))
   fi
-  now="${foreign:-$marked} $position $aof_current_size"
+  aof_names=''
+  for aof in "$AOF"/appendonly.aof.[0-9]*; do aof_names="$aof_names ${aof##*/}"; done
+  now="${foreign:-$marked} $position $aof_current_size$aof_names"
   # A full volume, or another call that was faster, must not keep the role from being known.
-  [ "$now" = "$kept_epoch $kept $size" ] || are_old ||
-    { echo "$now" > $KEPT.new && mv $KEPT.new $KEPT; } 2> /dev/null || :
+  [ "$now" = "$kept_epoch $kept $size $measured" ] || are_old || record_position 2> /dev/null || :
+}
+
+# record_position: writes $now to $KEPT, and keeps links to exactly the files that it names.
+# shellcheck disable=SC3013
+record_position() {
+  for aof in $aof_names; do
+    [ "$AOF/$aof" -ef "$AOF_LINKS/$aof" ] ||
+      { mkdir -p $AOF_LINKS && ln -f "$AOF/$aof" $AOF_LINKS; }
+  done
+  echo "$now" > $KEPT.new && mv $KEPT.new $KEPT
+  for aof in "$AOF_LINKS"/*; do [ -e "$AOF/${aof##*/}" ] || rm -f "$aof"; done
+}
+
+# size_without_rewrite: the size of the measured files plus that of later incremental files.
+# Fails if there was no rewrite.
+size_without_rewrite() {
+  [ ! -e "$AOF/${measured%% *}" ] || return
+  set --
+  for aof in $measured; do set -- "$@" "$AOF_LINKS/$aof"; done
+  for aof in "$AOF"/appendonly.aof.*.incr.aof; do
+    case " $measured " in *" ${aof##*/} "*) ;; *) set -- "$@" "$aof" ;; esac
+  done
+  sizes=$(stat --printf '%s + ' "$@" 2> /dev/null) && echo $((${sizes}0))
 }
 
 # lead EPOCH BEFORE COMMAND: lets the engine take writes, marks its data, and does the command.

@@ -39,7 +39,7 @@ const AGAIN: Duration = Duration::from_secs(10);
 const IN_USE: Duration = Duration::from_millis(500);
 /// How long the previous leader has to start its engine before other members that have just started stand for election.
 const COLD_START: Millis = 15_000;
-/// A heartbeat that is this late shows that a CPU limit throttles an agent.
+/// A heartbeat that is this late shows that an agent lacks CPU time. Without a CPU limit it takes twice as much.
 const STARVED: Millis = 200;
 /// The minimum lease while that happens, and how long it is kept afterwards.
 const STARVED_LEASE: Millis = 10_000;
@@ -235,11 +235,7 @@ impl Elector {
     /// Notices when this leader sends a heartbeat late, or receives the answer late.
     fn note_starvation(&mut self, input: &Input) {
         let state = self.pilot.state.borrow();
-        let Some(register) = state
-            .register
-            .as_ref()
-            .filter(|_| state.leads && state.has_cpu_limit())
-        else {
+        let Some(register) = state.register.as_ref().filter(|_| state.leads) else {
             return;
         };
         let mut due = self.participant.wake_at();
@@ -247,10 +243,13 @@ impl Elector {
             message: Message::HeartbeatAck(ack),
             ..
         } = input
+            // Without a shared limit, one slow follower must not delay every failover.
+            && state.has_cpu_limit()
         {
             due = due.min(ack.sent.saturating_add(register.heartbeat()));
         }
-        if register.voters.len() > 1 && now_ms().saturating_sub(due) > STARVED {
+        let tolerance = STARVED * if state.has_cpu_limit() { 1 } else { 2 };
+        if register.voters.len() > 1 && now_ms().saturating_sub(due) > tolerance {
             self.starved_until = now_ms() + STARVED_HOLD;
         }
     }
