@@ -226,10 +226,19 @@ pub fn store_tail(
     if let Some(name) = marked.filter(|it| is_last_leader && spooled.contains(it))
         && with_room(|| differs(&log, member, name))?
     {
-        drain(&log.start_next(&site)?, member, None, || around.now())?;
+        drain(
+            &log.start_next(&site)?,
+            member,
+            OnConflict::StoreSpare,
+            || around.now(),
+        )?;
     } else {
-        let replaces_after = is_last_leader.then_some(&*last.segment);
-        drain(&log, member, replaces_after, || around.now())?;
+        let conflict = if is_last_leader {
+            OnConflict::ReplaceAfter(&last.segment)
+        } else {
+            OnConflict::StoreSpare
+        };
+        drain(&log, member, conflict, || around.now())?;
         mark_tail(&log, newest, proven)?;
     }
     // The agent may exit before it responds.
@@ -268,7 +277,7 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
             (log, end.mark) = (log.start_next(site)?, None);
         }
         let marked = end.mark.as_ref().map_or("", |it| &it.segment);
-        drain(&log, leader, Some(marked), &now)?;
+        drain(&log, leader, OnConflict::ReplaceAfter(marked), &now)?;
         drain_followers(site, &log, Some(leader.name()), &now);
         let stored = log.segments(&rotated.segment)?;
         Ok(stored.contains_key(&rotated.segment).then_some(rotated))
@@ -328,8 +337,9 @@ fn rotate<'a>(
 
 /// Followers have what an earlier leader could not hand over. A failure blocks neither the others nor the mark.
 fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() -> Timestamp) {
+    let conflict = leader.map_or(OnConflict::LeaveInSpool, |_| OnConflict::StoreSpare);
     for member in site.members.iter().filter(|it| Some(it.name()) != leader) {
-        if let Err(error) = drain(log, &**member, None, &now) {
+        if let Err(error) = drain(log, &**member, conflict, &now) {
             tracing::warn!(
                 member = member.name(),
                 error = sentence(&error),
@@ -339,11 +349,21 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
     }
 }
 
-/// Empties a spool. A segment replaces a different, intact one only if its name sorts after `replaces_after`.
+/// What happens to a spooled segment if the store has a different, intact one with its name.
+#[derive(Clone, Copy)]
+enum OnConflict<'a> {
+    /// It replaces the stored one if its name sorts after this one, and is otherwise a spare.
+    ReplaceAfter(&'a str),
+    StoreSpare,
+    /// The member may be the leader, and then the segment is the only evidence of a fork.
+    LeaveInSpool,
+}
+
+/// Moves a spool's segments into the store.
 fn drain(
     log: &Log,
     member: &dyn Member,
-    replaces_after: Option<&str>,
+    conflict: OnConflict<'_>,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
     let names = member.segments()?;
@@ -352,18 +372,23 @@ fn drain(
     };
     let stored = log.segments(first)?;
     for name in &names {
-        with_room(|| {
+        let is_stored = with_room(|| {
             let content = member.segment(name)?;
             let known = stored.get(name).map(|object| log.try_read(object));
-            match known.transpose()?.flatten() {
-                Some(known) if known == content => Ok(()),
-                Some(_) if replaces_after.is_none_or(|marked| **name <= *marked) => {
-                    log.add_spare(name, &content, now())
+            match (known.transpose()?.flatten(), conflict) {
+                (None, _) => log.add(name, &content, now())?,
+                (Some(known), _) if known == content => {}
+                (_, OnConflict::LeaveInSpool) => return Ok(false),
+                (_, OnConflict::ReplaceAfter(marked)) if **name > *marked => {
+                    log.add(name, &content, now())?
                 }
-                _ => log.add(name, &content, now()),
+                _ => log.add_spare(name, &content, now())?,
             }
+            Ok(true)
         })?;
-        member.release(name)?;
+        if is_stored {
+            member.release(name)?;
+        }
     }
     Ok(())
 }

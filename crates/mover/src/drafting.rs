@@ -158,7 +158,7 @@ impl Sum {
     }
 
     pub(crate) fn hex(&self) -> String {
-        crate::log::hex(self.digest.clone().finish().as_ref())
+        hex::encode(self.digest.clone().finish())
     }
 }
 

@@ -8,7 +8,6 @@
 //! `log`. Invariant: none is ever overwritten; of two with the same segment's name the later counts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_standard::backup::{SEGMENT_BYTES, is_segment_name};
@@ -273,12 +272,4 @@ fn sparse_size(content: &[u8]) -> usize {
 pub(crate) fn restored_bytes<'a>(objects: impl Iterator<Item = &'a String>) -> u64 {
     let sizes = objects.filter_map(|it| it.split_once('=')?.1.split_once('-')?.1.parse().ok());
     sizes.fold(0, u64::saturating_add)
-}
-
-/// In lower case.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

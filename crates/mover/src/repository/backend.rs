@@ -16,7 +16,6 @@ use rustic_core::{
     RusticError, RusticResult, WriteBackend,
 };
 
-use crate::log::hex;
 use crate::store::Store;
 
 const CONFIG: &str = "config";
@@ -211,7 +210,7 @@ fn has_spare(kind: FileType) -> bool {
 }
 
 fn checksum(content: &[u8]) -> String {
-    hex(digest::digest(&digest::SHA256, content).as_ref())
+    hex::encode(digest::digest(&digest::SHA256, content))
 }
 
 fn list(directory: &Store) -> Result<BTreeMap<Id, u32>> {

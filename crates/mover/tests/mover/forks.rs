@@ -103,6 +103,18 @@ fn a_fork_between_the_last_mark_and_a_backup_is_detected() {
 }
 
 #[test]
+fn a_round_without_a_leader_keeps_the_evidence_of_a_fork() {
+    let (world, _) = archived();
+    advance(&world, &["a"], "new", &["36", "37"]);
+    world.members[1].held().leads = false;
+    round(&world, None).unwrap_err();
+    world.members[1].held().leads = true;
+    advance(&world, &["a"], "new", &["38"]);
+    round(&world, None).unwrap();
+    assert!(problem(&world).unwrap().message.contains("has forked"));
+}
+
+#[test]
 fn a_fork_is_detected_at_a_shutdown_before_any_round() {
     let (world, before) = archived();
     advance(&world, &["a"], "new", &["36", "37"]);
