@@ -21,22 +21,33 @@ func freeBytes() (int64, error) {
 	return int64(volume.Bavail) * volume.Bsize, err
 }
 
-// createBallast reserves two WAL segments, if four times as much is free.
-func createBallast() error {
-	if exists(ballastPath()) {
-		return nil
+// fileSize returns 0 for a file that does not exist.
+func fileSize(path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0
 	}
+	return info.Size()
+}
+
+// reserveSize is that of two WAL segments, or 0 without data.
+func reserveSize() int64 {
 	segments := glob(liveData().path("pg_wal", strings.Repeat("[0-9A-F]", 24)))
 	if len(segments) == 0 {
-		return nil
+		return 0
 	}
-	segment, err := os.Stat(segments[0])
-	if err != nil {
+	return 2 * fileSize(segments[0])
+}
+
+// createBallast makes the reserve. On a nearly full volume it takes half of the free space, once.
+func createBallast() error {
+	size, present := reserveSize(), fileSize(ballastPath())
+	free, err := freeBytes()
+	if err != nil || present >= size || present > 0 && free < 2*size {
 		return err
 	}
-	size := 2 * segment.Size()
-	if free, err := freeBytes(); err != nil || free < 4*size {
-		return err
+	if free < 2*size {
+		size = free / 2
 	}
 	file, err := os.Create(ballastPath())
 	if err != nil {
@@ -50,18 +61,36 @@ func createBallast() error {
 	return err
 }
 
-// releaseBallast frees the reserve if the volume has less free space than that.
-func releaseBallast() error {
-	ballast, err := os.Stat(ballastPath())
-	if err != nil {
-		return nil
-	}
-	if free, err := freeBytes(); err != nil || free >= ballast.Size() {
+// releaseBallast frees space if the volume has less than the size of the reserve.
+func releaseBallast(req request) error {
+	if free, err := freeBytes(); err != nil || free >= reserveSize() {
 		return err
 	}
 	logf("the volume is full, using the reserve; delete data or raise spec.storage.size")
-	if err := removeAll(ballastPath()); err != nil {
+	paths := append(supersededSegments(len(req.peers) > 0 || req.link.role != ""), ballastPath())
+	if err := removeAll(paths...); err != nil {
 		return err
 	}
 	return fsync(volumeDir) // A journaling file system frees the blocks at its next commit.
+}
+
+// supersededSegments lists the files that promotions before the last checkpoint have copied to a
+// new timeline. Recovery and WAL senders read the copy.
+func supersededSegments(hasStandbys bool) []string {
+	w, err := liveData().wal()
+	if err != nil || w.isBackup {
+		return nil
+	}
+	var paths []string
+	ancestors := w.history(w.timeline)
+	for i, ancestor := range ancestors {
+		if hasStandbys && i > 0 && ancestors[i-1].lsn/w.segmentSize == ancestor.lsn/w.segmentSize {
+			continue // A standby on the previous timeline needs this copy.
+		}
+		name := w.segmentName(ancestor.timeline, ancestor.lsn)
+		if !exists(w.dir.path("pg_wal", "archive_status", name+".ready")) {
+			paths = append(paths, w.dir.path("pg_wal", name), w.dir.path("pg_wal", name+".partial"))
+		}
+	}
+	return paths
 }

@@ -32,8 +32,10 @@ func promote(req request) (done result, err error) {
 	if !req.link.allowsWrites() {
 		return done, later("the link does not allow this database to accept writes yet")
 	}
-	if err := releaseBallast(); err != nil {
-		return done, err
+	if liveData().isStandby() {
+		if err := releaseBallast(req); err != nil {
+			return done, err
+		}
 	}
 	epoch := param("EPOCH")
 	if epoch == "" {
@@ -56,6 +58,7 @@ func promote(req request) (done result, err error) {
 	if err := touch(inRunDir(wasLeaderFile)); err != nil {
 		return done, err
 	}
+	_ = createBallast() // Before clients take the space. Health repeats it and reports errors.
 	trySyncLeader(req)
 	if req.link.role != "" {
 		if err := removeAll(inRunDir("accounts"), onVolume("db.seeded")); err != nil {

@@ -18,7 +18,8 @@ const checksumFailuresSQL = `(select coalesce(sum(pg_stat_get_db_checksum_failur
 const acksNeededSQL = `coalesce(
   substring(current_setting('synchronous_standby_names') from 'ANY (\d+)')::int, 0)`
 
-// canBeSpared reports whether the leader knows of no damage, and has enough other standbys.
+// canBeSpared reports whether the leader knows of no damage, and has enough other standbys
+// that have caught up. The replication role cannot read their state, only their slots.
 func canBeSpared(req request) bool {
 	var others []string
 	for _, peer := range req.peers {
@@ -27,8 +28,10 @@ func canBeSpared(req request) bool {
 		}
 	}
 	answer, _ := req.promotedLeader().sql(fmt.Sprintf(`select %s = 0
-  and count(distinct application_name) >= %s from pg_stat_replication
-  where application_name = any (string_to_array(%s, ' '))`,
+  and count(distinct application_name) >= %s
+  from pg_stat_replication join pg_replication_slots on pid = active_pid
+  where application_name = any (string_to_array(%s, ' '))
+    and (select max(restart_lsn) from pg_replication_slots) - restart_lsn < 16 << 20`,
 		checksumFailuresSQL, acksNeededSQL, pq.QuoteLiteral(strings.Join(others, " "))))
 	return answer == "t"
 }
