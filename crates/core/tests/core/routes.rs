@@ -300,7 +300,7 @@ fn reads_go_on_without_a_leader() {
 
 /// A settled Database after its leader's pod received these addresses, the primary one first.
 fn with_leader_at(addresses: &[&str]) -> Snapshot {
-    let mut snapshot = World::ready(Shape::Quorum, json!({"members": 1})).snapshot();
+    let mut snapshot = World::ready(Shape::Agent, json!({"members": 1})).snapshot();
     let status = pod_of(&mut snapshot, "orders-0").status.as_mut().unwrap();
     status.pod_ip = Some(addresses[0].to_owned());
     status.pod_ips =
