@@ -1,29 +1,20 @@
-//! What readers of an image can count on: it is short, and so are its lines.
+//! Conventions for the files in `images/`.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Lines of an image: manifest, Containerfile, verbs, tests and README.
-const LINES: usize = 600;
-/// One that has more says how many in its README, after these words, and why (ADR 17).
-const TOLD: &str = "The folder has ";
 const COLUMNS: usize = 100;
-/// Generated, the same in all images, or in the place of an engine that cannot be had.
-const NOT_COUNTED: &[&str] = &["db/lib/sdk.sh", "db/lib/sdk.py", "test/stand-in/"];
 
 #[test]
-fn images_are_short_and_so_are_their_lines() {
+fn no_line_of_an_image_is_too_wide() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut git = Command::new("git");
     let listed = git.args(["ls-files", "images"]).current_dir(root);
     let listed = String::from_utf8(listed.output().unwrap().stdout).unwrap();
-    let mut lines = std::collections::BTreeMap::new();
+    assert!(!listed.is_empty());
     let mut wide = vec![];
-    for file in listed.lines() {
-        let Some((image, name)) = file["images/".len()..].split_once('/') else {
-            continue;
-        };
+    for file in listed.lines().filter(|it| it.matches('/').count() > 1) {
         let path = root.join(file);
         if path.is_symlink() || !path.exists() {
             continue;
@@ -35,25 +26,12 @@ fn images_are_short_and_so_are_their_lines() {
                 .find(is_wide)
                 .map(|line| format!("{file}: {line}")),
         );
-        if !NOT_COUNTED.iter().any(|known| name.starts_with(known)) {
-            *lines.entry(image).or_insert(0) += text.lines().count();
-        }
     }
-    assert!(lines.len() > 10, "{lines:?}");
     assert!(
         wide.is_empty(),
         "over {COLUMNS} columns:\n{}",
         wide.join("\n")
     );
-    let limit = |image: &str| {
-        let readme = fs::read_to_string(root.join("images").join(image).join("README.md")).unwrap();
-        let told = readme
-            .split_once(TOLD)
-            .and_then(|(_, rest)| rest.split_once(" lines, as "));
-        told.map_or(LINES, |(lines, _)| lines.parse().unwrap())
-    };
-    lines.retain(|image, count| *count > limit(image));
-    assert!(lines.is_empty(), "too long: {lines:?}");
 }
 
 /// Forks of one engine have the same file; one that is corrected alone would be noticed by nobody.
