@@ -76,7 +76,15 @@ final class Door {
           throw new IOException("it is not of this link");
         }
         var leader = self.leader;
-        greet(leader);
+        if (leads(leader)) {
+          History.record(leader);
+        }
+        boolean admits = leads(leader) && History.isRecorded(leader);
+        greet(admits ? leader.getLastProposed() : -1);
+        if (!admits) {
+          return;
+        }
+        History.answerQuery(leader, from, socket);
         if (isGuest(from) && leads(leader)) {
           var feed = new Feed(socket, buffered, leader);
           leader.addLearnerHandler(feed); // from here on it ends with the leader and the door
@@ -93,7 +101,7 @@ final class Door {
       }
     }
 
-    private void greet(Leader leader) throws IOException {
+    private void greet(long zxid) throws IOException {
       var to = new DataOutputStream(socket.getOutputStream());
       var voters = self.getVotingView().keySet();
       long first = self.getLeaderId();
@@ -101,7 +109,7 @@ final class Door {
       for (long id : voters.stream().sorted(Comparator.comparing(it -> it != first)).toList()) {
         to.writeByte((int) id);
       }
-      to.writeLong(leads(leader) ? leader.getLastProposed() : -1);
+      to.writeLong(zxid);
       to.writeInt(BinaryInputArchive.maxBuffer);
       to.writeBoolean(EphemeralType.extendedEphemeralTypesEnabled());
     }

@@ -146,7 +146,11 @@ final class Guest extends Member {
     visit(ANY);
     for (byte voter : source.voters()) {
       if (visit(voter & 255) && source.zxid() >= 0) {
-        trouble = objection(own);
+        try {
+          trouble = objection(own);
+        } catch (IOException error) {
+          break;
+        }
         return trouble.equals(AWAY) && order == Order.OPEN;
       }
     }
@@ -154,15 +158,16 @@ final class Guest extends Member {
     return false;
   }
 
-  private String objection(long own) {
+  private String objection(long own) throws IOException {
     if (source.hasExtendedTypes() != EphemeralType.extendedEphemeralTypesEnabled()) {
       return "flow=Stalled\nmessage=make the target anew, with the source's extendedTypesEnabled";
     }
     if (source.maxBuffer() > BinaryInputArchive.maxBuffer) {
       return "flow=Stalled\nmessage=set the target's jute.maxbuffer to " + source.maxBuffer();
     }
-    if (source.zxid() < own) {
-      return "flow=Diverged\nmessage=the source has less than this guest. Release it to keep that";
+    if (source.zxid() < own || !History.sourceContains(getZkDb().getDataTree(), socket)) {
+      return "flow=Diverged\nmessage=the source lacks transactions that this guest has."
+          + " Release the target to keep them";
     }
     return AWAY;
   }

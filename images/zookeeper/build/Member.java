@@ -17,7 +17,9 @@ import org.slf4j.LoggerFactory;
  */
 public abstract class Member extends QuorumPeer {
   static final Logger LOG = LoggerFactory.getLogger(Member.class);
-  private static final Path ORDER = Path.of("/run/db/link"), SOCKET = Path.of("/run/db/link.sock");
+  /** Tests set the property to run several servers in one container. */
+  private static final Path RUN = Path.of(System.getProperty("backlot.run", "/run/db"));
+  private static final Path ORDER = RUN.resolve("link"), SOCKET = RUN.resolve("link.sock");
 
   enum Order { CLOSED, OPEN, FENCED, RESTART }
 
@@ -56,7 +58,7 @@ public abstract class Member extends QuorumPeer {
   }
 
   static String password() throws IOException {
-    return Files.readString(Path.of("/run/db/secrets/link/password")).strip();
+    return Files.readString(RUN.resolve("secrets/link/password")).strip();
   }
 
   private static Order readOrder() {

@@ -1,6 +1,7 @@
 package org.apache.zookeeper.server.quorum;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -14,7 +15,7 @@ import org.apache.zookeeper.server.quorum.auth.QuorumAuthServer;
 import org.apache.zookeeper.server.quorum.flexible.QuorumMaj;
 import org.apache.zookeeper.server.quorum.flexible.QuorumVerifier;
 
-/** A member of its own Database's ensemble. Without a link it does what its superclass does. */
+/** A member of its own Database's ensemble. Until its first link it is a plain QuorumPeer. */
 final class Voter extends Member {
   /** How long former guests wait for one that may have more data. */
   private static final Duration PATIENCE = Duration.ofMinutes(3);
@@ -44,8 +45,8 @@ final class Voter extends Member {
     }
     var tree = getZkDb().getDataTree();
     var root = tree.getNode("/").stat;
-    boolean isEmpty =
-        tree.getNodeCount() == BUILT_IN_NODES && root.getVersion() == 0 && root.getAversion() == 0;
+    int nodes = tree.getNodeCount() - (tree.getNode(History.PATH) == null ? 0 : 1);
+    boolean isEmpty = nodes == BUILT_IN_NODES && root.getVersion() == 0 && root.getAversion() == 0;
     return "synced=" + isInSync() + "\nempty=" + isEmpty;
   }
 
@@ -56,6 +57,19 @@ final class Voter extends Member {
       this.server = server;
       super.setZooKeeperServer(order == Order.FENCED ? null : server);
     }
+  }
+
+  /** A new leader extends an existing history at once, even while no guest can connect. */
+  @Override
+  public void setZabState(ZabState state) {
+    if (state == ZabState.BROADCAST && leader != null && getZkDb().getNode(History.PATH) != null) {
+      try {
+        History.record(leader);
+      } catch (IOException error) {
+        throw new UncheckedIOException(error);
+      }
+    }
+    super.setZabState(state);
   }
 
   @Override
