@@ -35,6 +35,9 @@ final class History {
   /** No client has this session: their ids start with a server's id. */
   private static final long SESSION = 1;
 
+  /** The last zxid that this server had when it was last elected. */
+  static volatile long takeoverZxid;
+
   private History() {}
 
   /** Whether the entry of this leader is committed. */
@@ -47,7 +50,7 @@ final class History {
   static void record(Leader leader) throws IOException {
     var node = leader.zk.getZKDatabase().getNode(PATH);
     if (node == null) {
-      var data = append(new byte[0], leader);
+      var data = append(new byte[0]);
       submit(leader, OpCode.create, new CreateRequest(PATH, data, Ids.READ_ACL_UNSAFE, 0));
       return;
     }
@@ -56,7 +59,7 @@ final class History {
       if (isRecorded(leader)) {
         return;
       }
-      update = new SetDataRequest(PATH, append(node.getData(), leader), node.stat.getVersion());
+      update = new SetDataRequest(PATH, append(node.getData()), node.stat.getVersion());
     }
     submit(leader, OpCode.setData, update);
   }
@@ -102,12 +105,12 @@ final class History {
     return false;
   }
 
-  private static byte[] append(byte[] history, Leader leader) {
+  private static byte[] append(byte[] history) {
     int kept = Math.min(history.length, (MAX_ENTRIES - 1) * ENTRY_BYTES);
     return ByteBuffer.allocate(kept + ENTRY_BYTES)
         .put(history, history.length - kept, kept)
         .putLong(new SecureRandom().nextLong())
-        .putLong(leader.leaderStateSummary.getLastZxid())
+        .putLong(takeoverZxid)
         .array();
   }
 

@@ -74,6 +74,7 @@ final class Voter extends Member {
 
   @Override
   protected Leader makeLeader(FileTxnSnapLog files) throws IOException {
+    History.takeoverZxid = getLastLoggedZxid();
     return new Leader(this, new LeaderZooKeeperServer(files, this, getZkDb())) {
       /** Guests have shown the link's password instead. */
       @Override
