@@ -54,7 +54,7 @@ func createBallast() error {
 		return err
 	}
 	defer file.Close()
-	if syscall.Fallocate(int(file.Fd()), 0, 0, size) != nil {
+	if err = syscall.Fallocate(int(file.Fd()), 0, 0, size); err == syscall.EOPNOTSUPP {
 		// NFS before 4.2 has no fallocate.
 		_, err = io.CopyN(file, rand.Reader, size)
 	}
