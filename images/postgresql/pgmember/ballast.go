@@ -39,17 +39,32 @@ func reserveSize() int64 {
 	return 2 * fileSize(segments[0])
 }
 
-// createBallast makes the reserve. On a nearly full volume it takes half of the free space, once.
-func createBallast() error {
+// createBallast makes the reserve. On a nearly full volume it takes the segment that the next
+// promotion needs, and half of the remaining space.
+func createBallast(req request) error {
 	size, present := reserveSize(), fileSize(ballastPath())
+	segment := size / 2
 	free, err := freeBytes()
-	if err != nil || present >= size || present > 0 && free < 2*size {
+	if err != nil || present >= size || present > segment && free < 2*size {
 		return err
 	}
 	if free < 2*size {
-		size = free / 2
+		if err := removeForSpace(supersededSegments(req)); err != nil {
+			return err
+		}
+		if free, err = freeBytes(); err != nil {
+			return err
+		}
+		switch spare := free + present - segment; {
+		case spare <= 0 && present > 0:
+			return nil
+		case spare <= 0:
+			size = free / 2
+		case spare < size:
+			size = segment + spare/2
+		}
 	}
-	file, err := os.Create(ballastPath())
+	file, err := os.OpenFile(ballastPath(), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -67,22 +82,34 @@ func releaseBallast(req request) error {
 		return err
 	}
 	logf("the volume is full, using the reserve; delete data or raise spec.storage.size")
-	paths := append(supersededSegments(len(req.peers) > 0 || req.link.role != ""), ballastPath())
+	return removeForSpace(append(supersededSegments(req), ballastPath()))
+}
+
+func removeForSpace(paths []string) error {
 	if err := removeAll(paths...); err != nil {
 		return err
 	}
 	return fsync(volumeDir) // A journaling file system frees the blocks at its next commit.
 }
 
-// supersededSegments lists the files that promotions before the last checkpoint have copied to a
-// new timeline. Recovery and WAL senders read the copy.
-func supersededSegments(hasStandbys bool) []string {
+// supersededSegments lists the files that promotions have copied to a new timeline, which has
+// at least one record. Recovery and WAL senders read the copy.
+func supersededSegments(req request) []string {
 	w, err := liveData().wal()
 	if err != nil || w.isBackup {
 		return nil
 	}
+	timeline := w.timeline
+	if w.newestTimeline() > timeline {
+		end, err := w.end()
+		// A standby may not have flushed the copy yet.
+		if _, syncErr := run("sync", "--file-system", volumeDir); err == nil && syncErr == nil {
+			timeline = end.timeline
+		}
+	}
+	hasStandbys := len(req.peers) > 0 || req.link.role != ""
 	var paths []string
-	ancestors := w.history(w.timeline)
+	ancestors := w.history(timeline)
 	for i, ancestor := range ancestors {
 		if hasStandbys && i > 0 && ancestors[i-1].lsn/w.segmentSize == ancestor.lsn/w.segmentSize {
 			continue // A standby on the previous timeline needs this copy.

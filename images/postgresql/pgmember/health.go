@@ -72,7 +72,7 @@ func health(req request) (result, error) {
 		trySyncLeader(req)
 	}
 	if report.Ready {
-		if err := createBallast(); err != nil {
+		if err := createBallast(req); err != nil {
 			logf("cannot reserve disk space for a promotion: %v", err)
 		}
 		return done, removeAll(inRunDir(startCountFile))

@@ -58,7 +58,7 @@ func promote(req request) (done result, err error) {
 	if err := touch(inRunDir(wasLeaderFile)); err != nil {
 		return done, err
 	}
-	_ = createBallast() // Before clients take the space. Health repeats it and reports errors.
+	_ = createBallast(req) // Before clients take the space. Health repeats it and reports errors.
 	trySyncLeader(req)
 	if req.link.role != "" {
 		if err := removeAll(inRunDir("accounts"), onVolume("db.seeded")); err != nil {
