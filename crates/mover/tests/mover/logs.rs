@@ -1,10 +1,12 @@
 //! The log on its way from spools into a store, and from there to a founder.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use backlot_api::job::Cluster;
 use backlot_mover::log::{Log, Mark};
-use backlot_mover::{Surroundings as _, archive};
+use backlot_mover::{Site, Surroundings, archive};
 use serde_json::{Value, json};
 
 use crate::world::{Fault, World};
@@ -174,13 +176,17 @@ fn a_follower_replaces_no_segment_but_one_that_is_damaged() {
         "two say that they lead"
     );
     assert_eq!(stored(&world), ["01"]);
+    // The conflicting segment stays in the spool until the leader is known.
+    assert_eq!(world.members[0].held().spool.len(), 1);
+    world.members[0].held().leads = false;
+    round(&world, Some(&mark)).unwrap();
+    assert_eq!(stored(&world), ["01"]);
     let objects = world.store.below("shop/orders/log/uid-1");
     assert_eq!(objects.below("spares").list().unwrap().len(), 1);
 
     objects
         .write(&log(&world).segments("").unwrap()["01"], vec!["rot".into()])
         .unwrap();
-    world.members[0].held().leads = false;
     world.members[0]
         .held()
         .spool
@@ -213,4 +219,35 @@ fn nothing_is_archived_with_a_password_that_opens_no_repository() {
     let why = archive::keep(&world.cluster(), &world);
     assert!(format!("{why:#}").contains("password"), "{why:#}");
     assert_eq!(world.members[1].held().spool.len(), 1);
+}
+
+/// Lets the archiver run one round, and fails all later ones so that it returns.
+struct OneRound(World, AtomicBool);
+
+impl Surroundings for OneRound {
+    fn site(&self, cluster: &Cluster) -> Result<Site> {
+        anyhow::ensure!(!self.1.swap(true, Ordering::SeqCst), "the test is over");
+        self.0.site(cluster)
+    }
+
+    fn now(&self) -> jiff::Timestamp {
+        self.0.now()
+    }
+
+    fn pause(&self, time: Duration) {
+        self.0.pause(time);
+    }
+}
+
+#[test]
+fn an_unreachable_member_costs_one_timeout_per_round() {
+    let once = OneRound(led(), AtomicBool::new(false));
+    let world = &once.0;
+    write(world, "01");
+    world.back_up("first", 1).unwrap();
+    world.members[0].held().requests = 0;
+    world.members[0].held().is_away = true;
+    drop(archive::keep(&world.cluster(), &once));
+    assert!(world.members[1].held().spool.is_empty());
+    assert_eq!(world.members[0].held().requests, 1);
 }

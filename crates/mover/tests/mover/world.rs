@@ -47,6 +47,8 @@ pub struct Held {
     pub has_changed: bool,
     pub leads: bool,
     pub is_away: bool,
+    /// Number of requests that were sent to it.
+    pub requests: usize,
     /// The last segment that was ended.
     pub last: Option<String>,
     /// Lineages that its history contains. It reports the last.
@@ -68,7 +70,8 @@ impl Fake {
     }
 
     fn reach(&self) -> Result<MutexGuard<'_, Held>> {
-        let held = self.held();
+        let mut held = self.held();
+        held.requests += 1;
         ensure!(!held.is_away, "{} cannot be reached", self.0);
         Ok(held)
     }
