@@ -13,8 +13,8 @@ use super::upgrading::why_halted;
 use crate::adoption::has_older_volume;
 use crate::cluster::{Group, is_coming_up, stays};
 use crate::plan::Plan;
-use crate::pods;
 use crate::reason::working;
+use crate::{origin, pods};
 
 /// Members that differ from the spec and are down anyway: nothing is lost by making their pods anew,
 /// and it may be what brings them back.
@@ -36,6 +36,7 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         pod.map_or_else(is_unborn, is_stuck)
             || phase == Some(EnginePhase::Crashed)
             || has_failed(group, member)
+            || awaits_restore(group, member)
             || (is_subject && !group.is_healthy(&member.name))
     };
     let members = &group.record.members;
@@ -75,6 +76,13 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             ));
         }
     }
+}
+
+/// Whether a member's engine cannot start before a restore, which may fail until it gets more memory.
+fn awaits_restore(group: &Group<'_>, member: &MemberRecord) -> bool {
+    origin::is_loading(&group.snapshot.database)
+        && !group.wanted.manifest.restores_running()
+        && group.status(&member.name).is_some_and(|it| !it.restored)
 }
 
 /// After a stop all members may wait for nodes. With another image for all at once there would be no way back.

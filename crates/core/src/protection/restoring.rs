@@ -18,7 +18,7 @@ use super::{
 use crate::conditions::Conditions as _;
 use crate::origin::{self, RESTORE_FAILED, RESTORING, RETRYING, VERIFICATION_FAILED};
 use crate::reason::{Refusal, refuse};
-use crate::{founding_record, staging};
+use crate::{founding_record, pods, staging};
 
 /// Seconds before the second attempt. The pause doubles with each further one.
 const AGAIN: i64 = 30;
@@ -144,10 +144,24 @@ fn takers(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
     let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
     let named = group.and_then(|group| group.founder.as_ref());
     let founder = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
+    let can_load =
+        |it: &&MemberStatus| it.view_generation.is_some() && has_current_pod(subject, &it.member);
     (
-        Vec::from_iter(founder.filter(|founder| founder.view_generation.is_some())),
+        Vec::from_iter(founder.filter(can_load)),
         group.is_some_and(|it| it.founded) || founder.is_some_and(|it| it.restored),
     )
+}
+
+/// Whether the latest edit has reached a member's pod. A retry in the old pod would fail as before.
+fn has_current_pod(subject: Subject<'_>, member: &str) -> bool {
+    let database = subject.database();
+    let status = database
+        .status
+        .iter()
+        .filter(|it| it.observed_generation == database.metadata.generation);
+    let mut records = status.flat_map(|it| &it.groups).flat_map(|it| &it.members);
+    let revision = subject.snapshot.objects.pod(member).map(pods::revision);
+    records.any(|it| it.name == member && Some(it.revision) == revision)
 }
 
 fn begin(

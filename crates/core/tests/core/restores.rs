@@ -4,7 +4,8 @@ use backlot_api::job::Task;
 use backlot_api::{Operation, labels};
 use backlot_core::plan::Write;
 use backlot_core::snapshot::Snapshot;
-use backlot_core::{reconcile, status, validate};
+use backlot_core::{reconcile, status, validate, view};
+use backlot_standard::tls::Stage;
 use jiff::SignedDuration;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -153,6 +154,27 @@ fn an_impossible_restore_ends_until_the_spec_is_edited() {
 }
 
 #[test]
+fn a_failed_restore_is_retried_in_a_pod_with_the_new_memory() {
+    let mut scene = Scene::new(json!({"members": 1, "restoreFrom": from()}));
+    scene.settle();
+    scene.answer(&json!({"refused": "too little memory"}));
+    scene.world.edit(json!({"resources": {"memory": "7Gi"}}));
+    for _ in 0..40 {
+        scene.settle();
+        if scene.task().is_some() {
+            break;
+        }
+        drop(scene.world.step());
+    }
+    assert!(matches!(scene.task(), Some(Task::Restore(..))));
+    let pod = json!(scene.snapshot().objects.pod("orders-0"));
+    assert_eq!(
+        pod["spec"]["containers"][0]["resources"]["limits"]["memory"],
+        (7_u64 << 30).to_string()
+    );
+}
+
+#[test]
 fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
     let spec = json!({"members": 3, "backup": {"store": "vault"}});
     let mut scene = Scene::of(Shape::Quorum, json!({"restoreSpaceFactor": 2}), spec);
@@ -285,4 +307,20 @@ fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
     scene.assert("Available", "False Stopped");
     scene.assert("Protected", "False NoBackupYet");
     assert!(json!(scene.world.database.status)["backup"]["lastBackup"].is_null());
+}
+
+/// Otherwise the restored members would restart after the switch, to turn archiving on.
+#[test]
+fn staged_members_spool_their_log_if_the_target_archives_it() {
+    for archives in [false, true] {
+        let backup = json!({"store": "vault", "logArchive": archives});
+        let scene = order(Scene::new(json!({"members": 3, "backup": backup})), None);
+        let mut snapshot = scene.snapshot();
+        let wanted = validate::routed(&snapshot).unwrap();
+        let staging = snapshot.objects.counterpart.as_mut().unwrap();
+        let target = std::mem::replace(&mut snapshot.database, (*staging.database).clone());
+        staging.database = target.into();
+        let view = view::view(&snapshot, &wanted, &[], Stage::Disabled);
+        assert_eq!(view.log_archive, archives);
+    }
 }
