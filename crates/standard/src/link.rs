@@ -145,6 +145,9 @@ pub struct Link {
     /// What is mirrored; nothing means all.
     #[serde(default)]
     pub include: Vec<String>,
+    /// Id of the last stretch, this link or an earlier one, in which the cluster became a guest.
+    #[serde(default, rename = "guestOf", skip_serializing_if = "Option::is_none")]
+    pub guest_of: Option<String>,
 }
 
 impl Link {

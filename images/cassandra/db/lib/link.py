@@ -4,7 +4,7 @@ import os
 from json import dumps
 
 import others
-from sdk import done, env, later, members
+from sdk import done, env, later, members, request
 
 DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
@@ -44,8 +44,15 @@ def tell():
     write("/run/db/link", dumps(wanted))
 
 
+def expected_seed():
+    """The id of the link that must have seeded this volume, if any."""
+    if not ID or env["DB_LINK_ROLE"] == "Seeding":
+        return None
+    return ID if env["DB_LINK_ROLE"] == "Guest" else request()["link"].get("guestOf")
+
+
 def is_unseeded():
-    return note("unseeded") or env.get("DB_LINK_ROLE") == "Guest" and note("guest") != ID
+    return note("unseeded") or expected_seed() not in (None, note("guest"))
 
 
 def learn_site():

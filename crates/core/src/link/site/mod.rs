@@ -47,6 +47,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
     };
     let next = next.map(|mut it| {
         it.guest_of = it.guest_of.or_else(|| stored?.guest_of.clone());
+        it.view.link.guest_of.clone_from(&it.guest_of);
         it
     });
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
