@@ -380,7 +380,7 @@ fn drain(
                 (Some(known), _) if known == content => {}
                 (_, OnConflict::LeaveInSpool) => return Ok(false),
                 (_, OnConflict::ReplaceAfter(marked)) if **name > *marked => {
-                    log.add(name, &content, now())?
+                    log.add(name, &content, now())?;
                 }
                 _ => log.add_spare(name, &content, now())?,
             }
