@@ -198,6 +198,9 @@ expect_followers() {
   mv /run/db/followers.new /run/db/followers
 }
 
+# lock_memory_limit: excludes other changes of maxmemory until this process exits.
+lock_memory_limit() { exec 9> /run/db/maxmemory.lock && flock 9; }
+
 # required_copies: the number of followers without which the engine currently rejects writes.
 required_copies() {
   redis localhost 3 'CONFIG GET min-replicas-to-write' |
