@@ -35,6 +35,8 @@ pub const SET_ASIDE: &str = "backlot.dev/set-aside";
 pub const RETAINED: &str = "backlot.dev/retained";
 /// On the EndpointSlice of a leader that agents elect: the Service's cluster IP, for the connection reaper.
 pub const LEADER_SERVICE_IP: &str = "backlot.dev/leader-service-ip";
+/// On the EndpointSlice of that leader's followers: the read-only Service's cluster IP.
+pub const READ_SERVICE_IP: &str = "backlot.dev/read-service-ip";
 /// On an EndpointSlice: lineage and epoch of the route, `<lineage>.<epoch>`; only ever raised.
 pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
 /// Annotation of a Service that is exposed: the keys of the others that Backlot has set, with commas.

@@ -2,7 +2,7 @@
 //! epoch, only ever upwards.
 
 use backlot_api::database::GroupStatus;
-use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
+use backlot_api::labels::{LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -353,10 +353,14 @@ fn write(
     let mut object = build::slice(wanted, service, route, family, &endpoints);
     // Engines with their own elections keep serving clients on a former leader.
     if wanted.manifest.elections == Elections::Agent
-        && service == names::service(&wanted.name)
         && let Some(address) = cluster_ip(snapshot, service)
     {
-        object.body["metadata"]["annotations"][LEADER_SERVICE_IP] = address.into();
+        let key = if service == names::service(&wanted.name) {
+            LEADER_SERVICE_IP
+        } else {
+            READ_SERVICE_IP
+        };
+        object.body["metadata"]["annotations"][key] = address.into();
     }
     let Some(live) = live else {
         return vec![Write::Create(object)];

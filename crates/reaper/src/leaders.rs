@@ -116,7 +116,7 @@ impl Leaders {
 }
 
 /// The operator names a slice after its Service.
-fn service_name(slice: &EndpointSlice) -> String {
+pub fn service_name(slice: &EndpointSlice) -> String {
     format!(
         "{}/{}",
         slice.namespace().unwrap_or_default(),
@@ -189,6 +189,7 @@ mod tests {
                 observed: time + Duration::from_millis(after_change),
                 silence: Duration::from_millis(silence),
                 has_received,
+                retransmissions: 0,
             })
         };
         assert!(is_stale(0, 2000, true));

@@ -4,6 +4,7 @@
 //! timeouts would wait for 15 minutes or indefinitely. See ADR 41.
 
 mod leaders;
+mod readers;
 mod sockets;
 
 use std::collections::HashSet;
@@ -20,12 +21,16 @@ use futures::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
 use kube::{Api, Client};
+use tokio::sync::watch;
 
 use leaders::{LeaderChange, Leaders};
+use readers::ReadServices;
 use sockets::SocketTable;
 
 /// Pause between sweeps after a leader change. A handshake that outlasts it is aborted.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// Pause between sweeps of the connections to read-only Services.
+const READER_INTERVAL: Duration = Duration::from_secs(5);
 /// The main thread never leaves the node's network namespace.
 const NODE_NAMESPACE: &str = "/proc/self/ns/net";
 
@@ -46,6 +51,11 @@ async fn main() -> Result<()> {
         "cannot abort connections on this node. That needs the capabilities NET_ADMIN and \
          SYS_ADMIN, and Linux 5.4 or later with CONFIG_INET_DIAG_DESTROY",
     )?;
+    let (read_services, current) = watch::channel(ReadServices::default());
+    thread::spawn({
+        let directory = directory.clone();
+        move || sweep_readers(&directory, &current)
+    });
     let (changes, receiver) = mpsc::channel();
     thread::spawn(move || sweep_after_changes(&directory, &receiver));
 
@@ -57,6 +67,9 @@ async fn main() -> Result<()> {
     let mut events = watcher(Api::<EndpointSlice>::all(client), config).boxed();
     let mut leaders = Leaders::default();
     while let Some(event) = events.next().await {
+        if let Ok(event) = &event {
+            read_services.send_modify(|it| it.update(event));
+        }
         match event.map(|event| leaders.update(&event, Instant::now())) {
             Ok(Some(change)) => changes.send(change)?,
             Ok(None) => {}
@@ -77,17 +90,44 @@ fn network_namespaces(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(pods.chain([NODE_NAMESPACE.into()]).collect())
 }
 
+/// An error in one namespace is logged and does not affect the others.
+fn in_each_namespace(directory: &Path, mut sweep: impl FnMut(&SocketTable) -> Result<()>) {
+    let namespaces = network_namespaces(directory).inspect_err(|error| tracing::warn!("{error:#}"));
+    for namespace in namespaces.unwrap_or_default() {
+        if let Err(error) = SocketTable::enter(&namespace).and_then(|table| sweep(&table)) {
+            tracing::warn!(?namespace, %error, "cannot check this pod's connections");
+        }
+    }
+}
+
+/// Runs continuously, because a pool may use a dead connection long after the node was lost.
+fn sweep_readers(directory: &Path, services: &watch::Receiver<ReadServices>) {
+    loop {
+        thread::sleep(READER_INTERVAL);
+        let addresses = services.borrow().addresses();
+        in_each_namespace(directory, |table| {
+            for connection in table.connections()? {
+                let peer = connection.peer();
+                if addresses.contains(&peer.ip())
+                    && connection
+                        .activity
+                        .as_ref()
+                        .is_some_and(readers::has_lost_peer)
+                {
+                    table.abort(&connection)?;
+                    tracing::info!(%peer, client = %connection.local(), "aborted a connection");
+                }
+            }
+            Ok(())
+        });
+    }
+}
+
 fn sweep_after_changes(directory: &Path, receiver: &mpsc::Receiver<LeaderChange>) {
     while let Ok(first) = receiver.recv() {
         let (mut changes, mut handshakes) = (vec![first], HashSet::new());
         while !changes.is_empty() {
-            let namespaces =
-                network_namespaces(directory).inspect_err(|error| tracing::warn!("{error:#}"));
-            for namespace in namespaces.unwrap_or_default() {
-                if let Err(error) = sweep(&namespace, &changes, &mut handshakes) {
-                    tracing::warn!(?namespace, %error, "cannot check this pod's connections");
-                }
-            }
+            in_each_namespace(directory, |table| sweep(table, &changes, &mut handshakes));
             changes.retain(|change| !change.is_over(Instant::now()));
             thread::sleep(SWEEP_INTERVAL);
             changes.extend(receiver.try_iter());
@@ -97,11 +137,10 @@ fn sweep_after_changes(directory: &Path, receiver: &mpsc::Receiver<LeaderChange>
 
 /// `handshakes` collects the sockets that a sweep has seen connecting.
 fn sweep(
-    namespace: &Path,
+    table: &SocketTable,
     changes: &[LeaderChange],
     handshakes: &mut HashSet<[u8; 8]>,
 ) -> Result<()> {
-    let table = SocketTable::enter(namespace)?;
     for connection in table.connections()? {
         let peer = connection.peer();
         let mut matching = changes.iter().filter(|it| it.addresses.contains(&peer));

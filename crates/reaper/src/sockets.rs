@@ -37,6 +37,8 @@ pub struct Activity {
     pub silence: Duration,
     /// Whether the peer has sent any data.
     pub has_received: bool,
+    /// Consecutive retransmission timeouts.
+    pub retransmissions: u8,
 }
 
 impl Connection {
@@ -46,6 +48,7 @@ impl Connection {
                 observed: Instant::now(),
                 silence: Duration::from_millis(info.last_data_recv.into()),
                 has_received: info.bytes_received > 0,
+                retransmissions: info.retransmits,
             }),
             _ => None,
         });

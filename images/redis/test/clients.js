@@ -28,5 +28,8 @@ for (const command of [['incr', 'n'], ['brpop', 'empty', 1]]) {
     });
   });
 }
-const reader = connect(readService);
-repeat('reader', () => reader.get('n'));
+// Several, so that every follower has one when it becomes the leader and is lost.
+for (let number = 0; number < 8; number++) {
+  const reader = connect(readService);
+  repeat(`reader ${number}`, () => reader.get('n'));
+}
