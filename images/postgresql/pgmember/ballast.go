@@ -7,6 +7,7 @@ package main
 
 import (
 	"crypto/rand"
+	"encoding/binary"
 	"io"
 	"os"
 	"strings"
@@ -83,6 +84,49 @@ func releaseBallast(req request) error {
 	}
 	logf("the volume is full, using the reserve; delete data or raise spec.storage.size")
 	return removeForSpace(append(supersededSegments(req), ballastPath()))
+}
+
+// makeRoomToStart requires a stopped server. On a full volume it also removes preallocated
+// segments: a promotion near a segment's end allocates the next one, and cannot reuse those.
+func makeRoomToStart(req request) error {
+	if err := releaseBallast(req); err != nil || !isVolumeFull() {
+		return err
+	}
+	w, err := liveData().wal()
+	if err != nil || w.isBackup {
+		return nil
+	}
+	end, err := w.end()
+	if err != nil {
+		return nil
+	}
+	var unused []string
+	for name := range w.segments {
+		path, start := w.dir.path("pg_wal", name), w.segmentStart(name)
+		if address, err := pageAddress(path); err == nil && start > end.lsn && address < start {
+			unused = append(unused, path)
+		}
+	}
+	return removeForSpace(unused)
+}
+
+// pageAddress returns xlp_pageaddr of a segment's first page (xlog_internal.h). It is zero in a new
+// file, and lower than the segment's start in a recycled one.
+func pageAddress(path string) (lsn, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	var field [8]byte
+	_, err = file.ReadAt(field[:], 8)
+	return lsn(binary.LittleEndian.Uint64(field[:])), err
+}
+
+// isVolumeFull reports whether a promotion may lack space.
+func isVolumeFull() bool {
+	free, err := freeBytes()
+	return err == nil && free < reserveSize()
 }
 
 func removeForSpace(paths []string) error {

@@ -57,6 +57,9 @@ func (h *healthReport) add(reason, message string) {
 func health(req request) (result, error) {
 	seen := observe(req)
 	report := seen.verdict()
+	if !report.Ready && isVolumeFull() {
+		report.add("VolumeFull", "the volume is full; raise spec.storage.size")
+	}
 	done := result{Output: report, Warnings: seen.warnings()}
 	if !seen.standby {
 		addUnreplicatedState(&done, len(req.peers) > 0)

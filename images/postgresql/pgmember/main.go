@@ -31,7 +31,7 @@ var helpers = map[string]func(request) error{
 	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,
 	"leader-conninfo": printLeaderConninfo,
-	"release-ballast": releaseBallast,
+	"release-ballast": makeRoomToStart,
 	"supervise":       supervise,
 	"sync-leader":     printSyncLeader,
 	"upstream":        printUpstream,
