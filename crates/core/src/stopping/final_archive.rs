@@ -71,10 +71,15 @@ pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mu
 fn has_problem(snapshot: &Snapshot) -> bool {
     let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
     members.any(|member| {
-        member
-            .archive
-            .as_ref()
-            .is_some_and(|it| it.problem.is_some())
+        member.archive.as_ref().is_some_and(|report| {
+            // If only the newest backup is damaged, a restore falls back to an older one.
+            report.problem.as_ref().is_some_and(|it| {
+                it.recoverable_to.is_some()
+                    || report
+                        .recoverable_from
+                        .is_none_or(|from| from >= it.backup_finished)
+            })
+        })
     })
 }
 

@@ -311,3 +311,21 @@ fn a_stop_before_the_backup_that_a_fork_needs_is_not_protected() {
     scene.settle();
     scene.assert("Protected", "False FinalLogNotArchived");
 }
+
+#[test]
+fn a_gap_fails_the_final_archive_but_a_damaged_backup_with_a_fallback_does_not() {
+    for (gap, fallback_age, is_archived) in
+        [(None, 60, true), (Some(2), 60, false), (None, 0, false)]
+    {
+        let mut scene = protected();
+        scene.world.database.spec.stopped = true;
+        let problem =
+            json!({"backupFinished": scene.now.as_second(), "recoverableTo": gap, "message": ""});
+        let from = scene.now.as_second() - fallback_age;
+        scene.archive =
+            read(json!({"draining": true, "recoverableFrom": from, "problem": problem}));
+        plan(&mut scene);
+        let status = json!(scene.world.database.status);
+        assert_eq!(status["stop"]["logArchived"], is_archived);
+    }
+}
