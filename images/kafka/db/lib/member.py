@@ -181,10 +181,7 @@ def render():
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
         "copies": default_factor(),
         "cleaner": min(128 << 20, heap >> 5),
-        "reserve": int(env.get("DB_VOLUME_BYTES_DATA") or 1 << 30) // 10,
     }
-    if SERVES:
-        given["client.quota.callback.class"] = "io.strimzi.kafka.quotas.StaticQuotaCallback"
     given["broker.rack"] = env["DB_SELF_ZONE"] or None
     given |= properties(doors)
     lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
