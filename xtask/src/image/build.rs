@@ -167,7 +167,8 @@ fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built)
             .command(&["image", "rm", &format!("{repository}:{old}")])
             .output()?;
     }
-    let unnamed = ["image", "prune", "--force", "--filter", "until=1h"];
+    // Build stages have no name either. Without them, a one-line edit takes minutes to build.
+    let unnamed = ["image", "prune", "--force", "--filter", "until=72h"];
     if let Err(error) = process::capture(&mut engine.command(&unnamed)) {
         eprintln!("earlier builds stay: {error:#}");
     }
