@@ -65,6 +65,13 @@ func createBallast(req request) error {
 			size = segment + spare/2
 		}
 	}
+	return allocateBallast(size)
+}
+
+func allocateBallast(size int64) error {
+	if fileSize(ballastPath()) >= size {
+		return nil
+	}
 	file, err := os.OpenFile(ballastPath(), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -75,6 +82,15 @@ func createBallast(req request) error {
 		_, err = io.CopyN(file, rand.Reader, size)
 	}
 	return err
+}
+
+// refillBallast completes the reserve if there is ample space. It runs beside the server, because
+// the agent does not let a health check write a file of this size.
+func refillBallast(request) error {
+	if free, err := freeBytes(); err != nil || free < 2*reserveSize() {
+		return err
+	}
+	return allocateBallast(reserveSize())
 }
 
 // releaseBallast frees space if the volume has less than the size of the reserve.
@@ -92,13 +108,24 @@ func makeRoomToStart(req request) error {
 	if err := releaseBallast(req); err != nil || !isVolumeFull() {
 		return err
 	}
+	unused, err := preallocatedSegments()
+	if err != nil {
+		// The server may start without that space.
+		logf("cannot identify preallocated WAL segments: %v", err)
+		return nil
+	}
+	return removeForSpace(unused)
+}
+
+// preallocatedSegments lists the files after the end of the WAL that contain no records.
+func preallocatedSegments() ([]string, error) {
 	w, err := liveData().wal()
 	if err != nil || w.isBackup {
-		return nil
+		return nil, err
 	}
 	end, err := w.end()
 	if err != nil {
-		return nil
+		return nil, err
 	}
 	var unused []string
 	for name := range w.segments {
@@ -107,7 +134,7 @@ func makeRoomToStart(req request) error {
 			unused = append(unused, path)
 		}
 	}
-	return removeForSpace(unused)
+	return unused, nil
 }
 
 // pageAddress returns xlp_pageaddr of a segment's first page (xlog_internal.h). It is zero in a new

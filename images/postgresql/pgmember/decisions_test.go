@@ -125,6 +125,8 @@ func TestHealthVerdicts(t *testing.T) {
 	check(slow, "up", true, "Overloaded")
 	slow.server.postmaster.state = "T"
 	check(slow, "hung", false, "NotAnswering")
+	slow.ignoredProbe, slow.peers = true, peers
+	check(slow, "stuck", false, "NotAnswering")
 
 	closed := observation{follows: true, probeErr: &pq.Error{Code: cannotConnectNow}}
 	check(closed, "starting", false, "NotAnswering")

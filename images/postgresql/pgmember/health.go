@@ -36,6 +36,8 @@ type observation struct {
 	probeErr error
 	// replayErr is why a standby that does not stream has no promotion point.
 	replayErr error
+	// ignoredProbe is true if the postmaster did not run while the probe waited for it.
+	ignoredProbe bool
 }
 
 type healthReport struct {
@@ -75,9 +77,6 @@ func health(req request) (result, error) {
 		trySyncLeader(req)
 	}
 	if report.Ready {
-		if err := createBallast(req); err != nil {
-			logf("cannot reserve disk space for a promotion: %v", err)
-		}
 		return done, removeAll(inRunDir(startCountFile))
 	}
 	return done, nil
@@ -88,9 +87,13 @@ func observe(req request) observation {
 	seen.follows = seen.standby && !leadsAsStandby()
 	seen.listens = exists(inRunDir(".s.PGSQL.5432"))
 	seen.uptime = time.Since(modified(inRunDir(startedConfigFile)))
+	before := readProcess(liveData().postmasterPID()).contextSwitches()
 	seen.status, seen.probeErr = query(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
 	if seen.probeErr != nil {
 		seen.server, _ = liveData().server()
+		postmaster := seen.server.postmaster
+		seen.ignoredProbe = before != "" && postmaster.state != "R" &&
+			postmaster.contextSwitches() == before
 	}
 	if sqlState(seen.probeErr) == cannotConnectNow && seen.server.receiver().flushed == 0 {
 		seen.replayErr = errReplaying
@@ -186,6 +189,10 @@ func (o observation) verdictWithoutSQL() healthReport {
 		report.add("ConnectionLimit", "all connections are in use; raise max_connections")
 	case code != "":
 		report.add("NotAnswering", "the health query failed: "+o.probeErr.Error())
+	case o.ignoredProbe:
+		// Open sessions keep working, so the agent would take "hung" for a busy server.
+		report.Process = o.needsRestart()
+		report.add("NotAnswering", "the postmaster does not accept connections")
 	case o.server.isOverloaded():
 		report.Ready = servesClients
 		report.add("Overloaded", "sessions are waiting for CPU time; raise spec.resources.cpu")

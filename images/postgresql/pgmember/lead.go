@@ -58,7 +58,9 @@ func promote(req request) (done result, err error) {
 	if err := touch(inRunDir(wasLeaderFile)); err != nil {
 		return done, err
 	}
-	_ = createBallast(req) // Before clients take the space. Health repeats it and reports errors.
+	if err := createBallast(req); err != nil { // Before clients take the space.
+		logf("cannot reserve disk space for the next promotion: %v", err)
+	}
 	trySyncLeader(req)
 	if req.link.role != "" {
 		if err := removeAll(inRunDir("accounts"), onVolume("db.seeded")); err != nil {

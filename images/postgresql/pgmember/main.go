@@ -31,6 +31,7 @@ var helpers = map[string]func(request) error{
 	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,
 	"leader-conninfo": printLeaderConninfo,
+	"refill-ballast":  refillBallast,
 	"release-ballast": makeRoomToStart,
 	"supervise":       supervise,
 	"sync-leader":     printSyncLeader,

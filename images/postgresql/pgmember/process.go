@@ -52,9 +52,20 @@ func readProcess(pid int) process {
 	return found
 }
 
-func (d dataDir) server() (server, error) {
+// contextSwitches changes whenever the process starts to wait. It is "" after an exit.
+func (p process) contextSwitches() string {
+	status := readOptional(fmt.Sprintf("/proc/%d/status", p.pid))
+	return parseFields(status)["voluntary_ctxt_switches"]
+}
+
+func (d dataDir) postmasterPID() int {
 	firstLine, _, _ := strings.Cut(readOptional(d.path("postmaster.pid")), "\n")
-	postmasterPID, _ := strconv.Atoi(firstLine)
+	pid, _ := strconv.Atoi(firstLine)
+	return pid
+}
+
+func (d dataDir) server() (server, error) {
+	postmasterPID := d.postmasterPID()
 	found := server{postmaster: readProcess(postmasterPID)}
 	if found.postmaster.pid == 0 {
 		return found, errNotRunning
