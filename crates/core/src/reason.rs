@@ -108,6 +108,9 @@ pub(crate) const SETTING_KEPT: &str = "SettingKept";
 /// Reason of a spec that asks for more than a DatabaseQuota leaves.
 pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
 
+/// Health reason of a member that rejects writes at a disk or memory limit (SPEC.md §5.3).
+pub(crate) const WRITES_BLOCKED: &str = "WritesBlocked";
+
 /// Reasons of `Degraded` with which an edit does not go on by itself, once they have stood for a while.
 pub const NEEDS_A_PERSON: [&str; 6] = [
     "MoveRefused",

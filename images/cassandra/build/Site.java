@@ -6,6 +6,7 @@ import org.apache.cassandra.gms.Gossiper;
 import org.apache.cassandra.locator.*;
 import org.apache.cassandra.schema.*;
 import org.apache.cassandra.service.StorageService;
+import org.apache.cassandra.service.disk.usage.*;
 
 /**
  * This Database's part of a ring: a data centre. Its members are known by their port, as addresses
@@ -110,6 +111,11 @@ public class Site {
   public static boolean schemasDiffer() {
     return Schema.instance.getOutstandingSchemaVersions().values().stream()
         .flatMap(Set::stream).anyMatch(Site::has);
+  }
+
+  /** Whether the disk usage guardrail rejects writes that have a replica on this member. */
+  public static boolean isDiskFull() {
+    return DiskUsageMonitor.instance.state() == DiskUsageState.FULL;
   }
 
   static boolean isSimple(KeyspaceMetadata keyspace) {

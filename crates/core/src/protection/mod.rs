@@ -36,7 +36,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::conditions::NOT_FULLY_APPLIED;
 pub use crate::origin::{PROTECTED, wants_archive};
-use crate::reason::truncate;
+use crate::reason::{WRITES_BLOCKED, truncate};
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
 use crate::{origin, receipt, stopping};
@@ -264,14 +264,15 @@ impl<'a> Subject<'a> {
         members
     }
 
-    /// Whether it is Ready, or would be but for its restore, its external address or a rejected write.
+    /// Whether it is Ready, or would be but for its restore, its external address, a rejected API write or a resource limit.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
             let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
                 || ready.is_some_and(|it| {
-                    [crate::exposure::PENDING, NOT_FULLY_APPLIED].contains(&&*it.reason)
+                    [crate::exposure::PENDING, NOT_FULLY_APPLIED, WRITES_BLOCKED]
+                        .contains(&&*it.reason)
                 })
                 || available.is_some_and(|it| it.reason == origin::LOADING)
         })

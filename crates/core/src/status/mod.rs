@@ -148,18 +148,18 @@ fn followed(
     let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
     let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
     let is_settled = is_up && first(ActivityKind::Working).is_none();
-    let closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);
-    let is_complete = is_up && closed.is_none();
+    let mut closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);
+    let blocked = verdict::writes_blocked(snapshot, &joined).filter(|_| available.is_true);
+    let is_complete = is_up && closed.is_none() && blocked.is_none();
+    let available = blocked.unwrap_or(available);
     let available = closed.as_ref().map_or(available, |it| {
         verdict("Available", false, it.reason, &it.message)
     });
-    let (shut, closed): (Vec<_>, Vec<_>) = closed
-        .into_iter()
-        .partition(|it| it.kind == ActivityKind::Stuck);
+    let failure = closed.take_if(|it| it.kind == ActivityKind::Stuck);
     let obstacle = first(ActivityKind::Stuck)
         .filter(is_urgent)
-        .or(shut.first());
-    let unplanned = unplanned_work(is_new, returning).or(closed.into_iter().next());
+        .or(failure.as_ref());
+    let unplanned = unplanned_work(is_new, returning).or(closed);
     let unplanned = unplanned.filter(|_| !wanted.paused && obstacle.is_none());
     let course = Course {
         obstacle,

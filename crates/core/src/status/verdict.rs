@@ -12,7 +12,7 @@ use crate::cluster;
 use crate::conditions::Conditions;
 use crate::link_record::LinkRecord;
 use crate::plan::{Activity, Plan};
-use crate::reason::REFUSED;
+use crate::reason::{REFUSED, WRITES_BLOCKED};
 use crate::snapshot::{Observed, Snapshot};
 use crate::validate::Refusal;
 use crate::wanted::Wanted;
@@ -58,7 +58,12 @@ pub(super) fn engine(
 }
 
 /// Reasons of `Available=False` that are never intended.
-const OUTAGES: [&str; 3] = ["NoMemberServes", "NoQuorum", "NoWritableLeader"];
+const OUTAGES: [&str; 4] = [
+    "NoMemberServes",
+    "NoQuorum",
+    "NoWritableLeader",
+    WRITES_BLOCKED,
+];
 /// How long an outage may last before it is a fault. A switchover takes less.
 const OUTAGE_GRACE: SignedDuration = SignedDuration::from_secs(10);
 const FENCED: &str = "Fenced";
@@ -170,6 +175,24 @@ pub(super) fn available(
     } else {
         no("NoMemberServes", NOBODY.to_owned())
     }
+}
+
+/// `Available=False` if the engine rejects writes at a resource limit. A mirror has no writes to reject.
+pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> Option<Verdict> {
+    if LinkRecord::within(snapshot).is_some_and(|it| !it.role().takes_writes()) {
+        return None;
+    }
+    members.iter().find_map(|member| {
+        let health = cluster::member_status(snapshot, member)?.health.as_ref()?;
+        let mut reasons = health.reasons.iter();
+        let reason = reasons.find(|it| *it == WRITES_BLOCKED)?;
+        let message = format!(
+            "{} rejects writes: {}",
+            member.name,
+            cluster::reasons(health)
+        );
+        Some(verdict("Available", false, reason, message))
+    })
 }
 
 /// What goes on or stands in the way, as far as it decides what conditions say.

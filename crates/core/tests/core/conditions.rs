@@ -6,7 +6,7 @@ use backlot_core::snapshot::{Observed, Snapshot};
 use backlot_core::validate::{Refusal, Validation};
 use backlot_core::{reconcile, status, validate};
 use backlot_standard::operation::OperationState;
-use backlot_standard::result::{ClusterHealth, Role};
+use backlot_standard::result::Role;
 use backlot_standard::status::{Blocked, MemberStatus};
 use serde_json::json;
 
@@ -202,41 +202,6 @@ fn available_is_what_members_say_themselves() {
         "True MembersServe: members serve"
     );
     assert!(world.condition("Ready").starts_with("False"));
-}
-
-/// A way in which a member that runs says that it takes no writes.
-type Answer = fn(&mut MemberStatus);
-
-#[test]
-fn who_runs_and_takes_no_writes_is_not_available() {
-    let no_quorum: Answer = |it| it.health.as_mut().unwrap().cluster = ClusterHealth::NoQuorum;
-    let partly_lost: Answer = |it| it.health.as_mut().unwrap().cluster = ClusterHealth::PartlyLost;
-    let not_writable: Answer = |it| it.role.as_mut().unwrap().writable = false;
-    let not_ready: Answer = |it| {
-        let health = it.health.as_mut().unwrap();
-        health.ready = false;
-        health.reasons = vec!["TooFewCopies".into()];
-    };
-    let nobody = "no member reports that it takes writes";
-    let no_leader = format!("False NoWritableLeader: {nobody}");
-    let none_serves = format!("False NoMemberServes: {nobody}");
-    let refuses = "False NoWritableLeader: orders-0 leads, and cannot serve now: TooFewCopies";
-    let waits = "False NoQuorum: orders-0 leads and says: the cluster has no quorum";
-    for (shape, answer, wanted) in [
-        (Shape::Agent, not_ready, refuses),
-        (Shape::Agent, no_quorum, waits),
-        (Shape::Quorum, not_ready, refuses),
-        (Shape::Quorum, not_writable, &no_leader),
-        (Shape::Leaderless, not_ready, &none_serves),
-        (Shape::Leaderless, not_writable, &none_serves),
-        (Shape::Leaderless, partly_lost, &none_serves),
-    ] {
-        let mut snapshot = World::ready(shape, json!({"members": 3})).snapshot();
-        for member in ["orders-0", "orders-1", "orders-2"] {
-            answer(report(&mut snapshot, member));
-        }
-        assert_eq!(judged(&snapshot, "Available"), wanted, "{shape:?}");
-    }
 }
 
 /// Steps until the Database is ready, and answers what `Progressing` said first.

@@ -5,6 +5,7 @@
 mod accounts;
 mod acting;
 mod adoption;
+mod availability;
 mod conditions;
 mod copies;
 mod crashes;

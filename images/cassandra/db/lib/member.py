@@ -100,6 +100,8 @@ def health():
         report("degraded", "MembersMissing", message)
     if ask("schemasDiffer"):
         report("degraded", "SchemasDiffer", "members do not know the same tables yet")
+    if ask("isDiskFull"):  # The ring is intact, and adding a member is one remedy.
+        report("ok", "WritesBlocked", "the volume is nearly full; raise spec.storage.size")
     report("ok")
 
 

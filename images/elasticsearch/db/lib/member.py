@@ -126,7 +126,7 @@ def health():
     if told["status"] == "red":
         report("partlyLost", "ShardsLost", f"{lacks}, of some shard all")
     if "indices" in state["blocks"]:
-        report("degraded", "DiskFull", "indices take no writes until a volume has more room")
+        report("degraded", "WritesBlocked", "a volume is nearly full; raise spec.storage.size")
     if told["status"] == "yellow":
         report("degraded", "CopiesMissing", lacks)
     joined = sum(one["state"] == "joined" for one in members())
