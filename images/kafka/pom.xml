@@ -6,8 +6,6 @@
       <artifactId>kafka_2.13</artifactId><version>4.1.2</version></dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId><version>2.24.3</version></dependency>
-    <dependency><groupId>io.strimzi</groupId>
-      <artifactId>kafka-quotas-plugin</artifactId><version>0.4.0</version></dependency>
     <dependency><groupId>io.prometheus.jmx</groupId>
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><!-- for the shell, without Connect -->

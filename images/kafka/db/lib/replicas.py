@@ -90,7 +90,9 @@ def reassign(client, brokers):
         leaders.update(new[:1])
         if set(new) != set(old) or new[0] != old[0]:
             steps[key] = {"index": key[1], "replicas": new}
-    if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != len(now[key])}:
+    # A broker's metadata can still list the extra replicas of a move that has just ended.
+    before = {key: len(now[key][: factors.get(key[0])]) for key in steps}
+    if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != before[key]}:
         warn(f"The replication factor of {list_topics(resized)} follows the number of brokers.")
     free = max(0, 20 - len(moving.keys() - steps.keys()))  # so many move at the same time
     topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
