@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"io"
 	"os"
+	"sort"
 	"strings"
 	"syscall"
 )
@@ -114,7 +115,17 @@ func makeRoomToStart(req request) error {
 		logf("cannot identify preallocated WAL segments: %v", err)
 		return nil
 	}
-	return removeForSpace(unused)
+	return removeForSpace(segmentsToRelease(unused))
+}
+
+// segmentsToRelease selects two preallocated segments for the promotion and two for the next
+// reserve. Tables would take any further space, and the server panics if it cannot extend the WAL.
+func segmentsToRelease(unused []string) []string {
+	sort.Strings(unused)
+	if kept := len(unused) - 4; kept > 0 {
+		return unused[kept:]
+	}
+	return unused
 }
 
 // preallocatedSegments lists the files after the end of the WAL that contain no records.

@@ -221,3 +221,10 @@ func TestPromotionPoint(t *testing.T) {
 	short.minRecoveryPoint = 208
 	check("truncated", short, 0, 0, 0, errWALTruncated)
 }
+
+func TestAFullVolumeKeepsMostPreallocatedSegments(t *testing.T) {
+	released := segmentsToRelease([]string{"6", "1", "4", "3", "2", "5"})
+	if len(released) != 4 || released[0] != "3" {
+		t.Errorf("released %v, expected the last four", released)
+	}
+}

@@ -92,8 +92,8 @@ func observe(req request) observation {
 	if seen.probeErr != nil {
 		seen.server, _ = liveData().server()
 		postmaster := seen.server.postmaster
-		seen.ignoredProbe = before != "" && postmaster.state != "R" &&
-			postmaster.contextSwitches() == before
+		isBusy := postmaster.state == "R" || postmaster.state == "D" // waits for CPU or disk
+		seen.ignoredProbe = before != "" && !isBusy && postmaster.contextSwitches() == before
 	}
 	if sqlState(seen.probeErr) == cannotConnectNow && seen.server.receiver().flushed == 0 {
 		seen.replayErr = errReplaying
