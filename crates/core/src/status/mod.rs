@@ -135,8 +135,7 @@ fn followed(
         unhealthy,
         returning,
     } = Members::of(snapshot, &wanted.manifest, &plan.groups);
-    let sizes = wanted.components.iter().map(|it| it.members as usize);
-    let wants: usize = sizes.sum();
+    let wants: usize = wanted.components.iter().map(|it| it.members as usize).sum();
     let first = |kind| plan.activities.iter().find(|it| it.kind == kind);
     let is_new = plan.groups.iter().any(|group| !group.founded);
     let is_changing = joined.len() < all || plan.groups.iter().any(|it| !it.changes.is_empty());
@@ -150,7 +149,8 @@ fn followed(
     let is_settled = is_up && first(ActivityKind::Working).is_none();
     let mut closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);
     let blocked = verdict::writes_blocked(snapshot, &joined).filter(|_| available.is_true);
-    let is_complete = is_up && closed.is_none() && blocked.is_none();
+    let is_running = is_up && closed.is_none();
+    let is_complete = is_running && blocked.is_none();
     let available = blocked.unwrap_or(available);
     let available = closed.as_ref().map_or(available, |it| {
         verdict("Available", false, it.reason, &it.message)
@@ -172,7 +172,7 @@ fn followed(
         .work
         .filter(|it| !is_held || it.reason != WINDOW_CLOSED);
     let told = Course { work, ..course };
-    let ready_now = verdict::ready(is_complete, &counts, &unhealthy, told, &available);
+    let ready_now = verdict::ready(is_running, &counts, &unhealthy, told, &available);
     let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
     let outage = verdict::outage(snapshot, plan, &available);
     let verdicts = vec![

@@ -227,15 +227,20 @@ impl Course<'_> {
     }
 }
 
+/// If the Database `is_running` as specified, only blocked writes make it unready. Backups and restores rely on that reason.
 pub(super) fn ready(
-    is_complete: bool,
+    is_running: bool,
     counts: &str,
     unhealthy: &[String],
     course: Course<'_>,
     available: &Verdict,
 ) -> Verdict {
-    if is_complete {
+    if is_running && available.is_true {
         return verdict("Ready", true, "Ready", counts);
+    }
+    if is_running {
+        let message = format!("{counts}; {}", available.message);
+        return verdict("Ready", false, WRITES_BLOCKED, message);
     }
     match course.why(unhealthy, available) {
         Some((reason, why)) => verdict("Ready", false, reason, format!("{counts}; {why}")),

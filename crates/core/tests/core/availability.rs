@@ -54,5 +54,22 @@ fn a_resource_limit_that_blocks_writes_makes_the_database_unavailable() {
             "False WritesBlocked: orders-0 rejects writes: the volume is full"
         );
         assert!(judged(&snapshot, "Ready").starts_with("False WritesBlocked"));
+
+        let volumes = &mut report(&mut snapshot, "orders-0").nearly_full;
+        volumes.insert("data".to_owned(), 91);
+        for (cluster, degraded) in [
+            (ClusterHealth::Ok, "True VolumeNearlyFull"),
+            (ClusterHealth::Degraded, "True EngineDegraded"),
+        ] {
+            for member in ["orders-0", "orders-1", "orders-2"] {
+                report(&mut snapshot, member)
+                    .health
+                    .as_mut()
+                    .unwrap()
+                    .cluster = cluster;
+            }
+            assert!(judged(&snapshot, "Ready").starts_with("False WritesBlocked"));
+            assert!(judged(&snapshot, "Degraded").starts_with(degraded));
+        }
     }
 }

@@ -96,12 +96,13 @@ def health():
     message = f"{sum(up)} of {len(up)} members are up"
     if sum(up) <= len(up) // 2:  # what has fewer copies is served all the same
         report("noQuorum", "MembersMissing", message, ready=True)
+    if ask("isDiskFull"):  # An intact ring stays "ok", because adding a member is one remedy.
+        cluster = "ok" if all(up) and not ask("schemasDiffer") else "degraded"
+        report(cluster, "WritesBlocked", "the volume is nearly full; raise spec.storage.size")
     if not all(up):
         report("degraded", "MembersMissing", message)
     if ask("schemasDiffer"):
         report("degraded", "SchemasDiffer", "members do not know the same tables yet")
-    if ask("isDiskFull"):  # The ring is intact, and adding a member is one remedy.
-        report("ok", "WritesBlocked", "the volume is nearly full; raise spec.storage.size")
     report("ok")
 
 
