@@ -208,7 +208,7 @@ fn restore_in_place(scene: &Scene, copy: &Database, store: &str) -> Result<Strin
     let from = json!({"store": store, "database": "source", "backup": "by-hand"});
     let operation = json!({
         "apiVersion": "backlot.dev/v1alpha1", "kind": "Operation", "metadata": {"name": "back"},
-        "spec": {"database": copy.name, "restore": {"from": from, "replaces": old}},
+        "spec": {"database": copy.name, "restore": {"from": from, "replaces": old, "acknowledgeClientRestart": true}},
     });
     let apply = |until: &str| {
         let kubectl = &scene.kubectl;

@@ -43,7 +43,8 @@ fn the_old_members_serve_until_the_restored_data_is_verified() -> Result<()> {
         );
         let restore = |name, backup: Option<&str>| {
             let from = json!({"store": store, "database": "orders", "backup": backup});
-            database.order(name, &json!({"restore": {"from": from, "replaces": old}}))
+            let restore = json!({"from": from, "replaces": old, "acknowledgeClientRestart": true});
+            database.order(name, &json!({"restore": restore}))
         };
 
         restore("impossible", Some("missing"))?;

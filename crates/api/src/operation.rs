@@ -121,6 +121,10 @@ pub struct Restore {
     /// it is applied once more.
     #[schemars(length(min = 1, max = 63))]
     pub replaces: String,
+    /// Confirms that you will restart the applications after the restore. Defaults to false. Required for engines whose
+    /// clients reject an older state of the cluster: such a client can stop working until it is restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledge_client_restart: Option<bool>,
 }
 
 /// A change of leaders that nothing forces.

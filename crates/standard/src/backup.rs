@@ -37,6 +37,10 @@ pub struct Backup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub restore_space_factor: Option<u8>,
+    /// Whether running clients must be restarted after an in-place restore, because they remember the cluster's
+    /// identity or a counter that the restore sets back. Since 0.12.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restore_needs_client_restart: bool,
     /// Whether a copy of the leader's volume, as a power failure leaves it, can be restored.
     #[serde(default, skip_serializing_if = "is_default")]
     pub volume_snapshots: bool,

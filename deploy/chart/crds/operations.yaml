@@ -127,6 +127,12 @@ spec:
                 description: Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.
                 nullable: true
                 properties:
+                  acknowledgeClientRestart:
+                    description: |-
+                      Confirms that you will restart the applications after the restore. Defaults to false. Required for engines whose
+                      clients reject an older state of the cluster: such a client can stop working until it is restarted.
+                    nullable: true
+                    type: boolean
                   from:
                     description: Which backup.
                     properties:

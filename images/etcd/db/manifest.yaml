@@ -64,6 +64,7 @@ security: {uid: 10001}
 backup:
   methods: [{name: snapshot, consistency: exact, containsSecrets: true}]
   restoreSpaceFactor: 2
+  restoreNeedsClientRestart: true # A watch misses all changes up to the revision that it has seen.
 verbs:
   found: {timeoutSeconds: 900} # It may have to load a backup.
   link-seed: {engine: running}

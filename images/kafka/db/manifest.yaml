@@ -89,7 +89,9 @@ startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 45}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
-backup: {methods: [{name: batches, consistency: perShard, containsSecrets: false}]}
+backup:
+  methods: [{name: batches, consistency: perShard, containsSecrets: false}]
+  restoreNeedsClientRestart: true # librdkafka ignores lower leader epochs (its issue 4898).
 refusals:
   authentication: [Authentication failed, sasl.password must be set]
   authorization: [authorization failed]

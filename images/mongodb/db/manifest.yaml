@@ -52,6 +52,7 @@ security: {uid: 10001, scratch: [/tmp]}
 backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]
   volumeSnapshots: true
+  restoreNeedsClientRestart: true # Drivers ignore a primary with a lower electionId.
 verbs: {found: {engine: running}}
 links:
   instead:

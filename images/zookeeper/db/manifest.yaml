@@ -52,7 +52,9 @@ startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
 security: {uid: 10001}
 # Secrets: ACLs hold the hashes of applications' `digest` identities.
-backup: {methods: [{name: files, consistency: exact, containsSecrets: true}]}
+backup:
+  methods: [{name: files, consistency: exact, containsSecrets: true}]
+  restoreNeedsClientRestart: true # A server rejects a client that has seen a later zxid.
 # For a build of 3.9, which speaks the protocol of 3.8 and writes the same files.
 upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]

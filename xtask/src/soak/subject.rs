@@ -94,7 +94,9 @@ impl Subject {
         }
         sleep(delay);
         let written = match event {
-            Event::Disruption(disruption) => self.observe(|| (disruption.run)(&target))?,
+            Event::Disruption(disruption) => {
+                self.observe(|| (disruption.run)(&target).map(|()| Vec::new()))?
+            }
             Event::PowerLoss => self.lose_power()?,
             Event::InPlaceRestore => self.restore_in_place(&target)?,
         };
@@ -128,18 +130,28 @@ impl Subject {
         let before_backup = database.written()?;
         let backup = self.back_up().context("backup under load")?;
         // The workload may hold every connection, so it pauses for the marker.
-        let written = database.stop_writing()?;
-        database.write(MARKER, MARKER)?;
-        self.last_record
-            .store(last_record(&written)?, Ordering::Relaxed);
-        self.start_workload(&Application::install(database)?)?;
+        self.restart_application(|| database.write(MARKER, MARKER))?;
         let from = json!({"store": self.store(), "database": database.name, "backup": backup});
         let replaces = database.get()?["status"]["clusterUid"].take();
+        let mut action = json!({"restore": {"from": from, "replaces": replaces}});
+        let backup = database.profile.backup.as_ref();
+        let needs_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
+        if needs_restart {
+            let outcome = format!("{:?}", target.operate(&action));
+            ensure!(
+                outcome.contains("spec.restore.acknowledgeClientRestart"),
+                "not refused: {outcome}"
+            );
+            action["restore"]["acknowledgeClientRestart"] = json!(true);
+        }
         let written = self.observe(|| {
-            target.operate(&json!({"restore": {"from": from, "replaces": replaces}}))?;
+            target.operate(&action)?;
             let discarded = last_record(&before_backup)? + 1..=last_record(&database.written()?)?;
             ensure!(self.discarded.set(discarded).is_ok(), "restored twice");
-            Ok(())
+            if needs_restart {
+                return self.restart_application(|| Ok(()));
+            }
+            Ok(Vec::new())
         })?;
         database.refresh_binding()?;
         database.verify(1, 1)?;
@@ -151,6 +163,19 @@ impl Subject {
                 .is_err_and(|it| it.to_string().contains(r#""missing": 1"#)),
             "a record from after the backup must be missing: {found:?}"
         );
+        Ok(written)
+    }
+
+    /// Runs `while_stopped` between stop and start. Returns the stopped process's acknowledgements.
+    fn restart_application(
+        &self,
+        while_stopped: impl FnOnce() -> Result<()>,
+    ) -> Result<Vec<(u64, u32)>> {
+        let written = self.database.stop_writing()?;
+        while_stopped()?;
+        self.last_record
+            .store(last_record(&written)?, Ordering::Relaxed);
+        self.start_workload(&Application::install(&self.database)?)?;
         Ok(written)
     }
 
@@ -166,16 +191,18 @@ impl Subject {
     }
 
     /// Requires the database and the application to recover from `event` under load, with a true
-    /// status. Stops the application and returns its acknowledgements.
-    fn observe(&self, event: impl FnOnce() -> Result<()>) -> Result<Vec<(u64, u32)>> {
+    /// status. Stops the application and returns its acknowledgements, including those that `event`
+    /// returns because it has restarted the application.
+    fn observe(&self, event: impl FnOnce() -> Result<Vec<(u64, u32)>>) -> Result<Vec<(u64, u32)>> {
+        let mut written = Vec::new();
         let samples = status::sample_during(&self.database, || {
-            event()?;
+            written = event()?;
             // Status may not show the fault yet.
             sleep(Duration::from_secs(5));
             wait_until_settled(&self.database)?;
             wait_for_write(&self.database)
         })?;
-        let written = self.database.stop_writing()?;
+        written.extend(self.database.stop_writing()?);
         let times: Vec<_> = written.iter().map(|(time, _)| *time).collect();
         status::check(&samples, &times)?;
         Ok(written)

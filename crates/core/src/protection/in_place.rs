@@ -18,7 +18,7 @@ use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::link_record::LinkRecord;
 use crate::origin::{RESTORE_FAILED, RESTORING, VERIFICATION_FAILED};
 use crate::quantity::show_bytes;
-use crate::reason::{REFUSED, Refusal, refuse};
+use crate::reason::{REFUSED, Refusal, WRITES_BLOCKED, refuse};
 use crate::snapshot::{Counterpart, ImageFacts, entry};
 use crate::{aside, course, origin, staging, stopping, validate};
 
@@ -109,7 +109,9 @@ fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
         },
     )) = database.zip(switch)
     {
-        let is_up = database.true_condition("Ready").is_some() || stopping::is_stopped(database);
+        let ready = database.find_condition("Ready");
+        let is_up = ready.is_some_and(|it| it.status == "True" || it.reason == WRITES_BLOCKED)
+            || stopping::is_stopped(database);
         return Some(if is_up && origin::pending_switch(database).is_none() {
             Complete(format!(
                 "{restored}. The previous claims and Secret have the label {CLUSTER_UID}={replaces}"
@@ -339,13 +341,16 @@ fn staging_database(subject: Subject<'_>, operation: &Operation, restore: &Resto
     database
 }
 
-fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Result<(), Refusal> {
+fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
+    let Restore { from, replaces, .. } = restore;
     let (snapshot, wanted) = (subject.snapshot, subject.wanted);
     taking::method(subject)?;
     preflight::check_topology(wanted).map_err(|why| refuse(RESTORE_REFUSED, why))?;
     // New members are created from the current spec and class.
     let validation = validate::validate(snapshot);
     let origin = snapshot.database.spec.restore_from.as_ref();
+    let backup = wanted.manifest.backup.as_ref();
+    let needs_client_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
     let why = if *replaces != wanted.cluster_uid {
         "spec.restore.replaces is not the Database's status.clusterUid; another restore may have come first"
     } else if staging::target(&snapshot.database).is_some() {
@@ -362,6 +367,9 @@ fn is_possible(subject: Subject<'_>, Restore { from, replaces }: &Restore) -> Re
         "spec.restore.from: masks are for copies; restore into a new Database"
     } else if wanted.paused || snapshot.objects.secret.is_none() {
         "the Database is paused, or its Secret is missing"
+    } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
+        "running clients of this engine can stop working after an in-place restore; create an Operation with \
+         spec.restore.acknowledgeClientRestart: true, and restart the applications when it is complete"
     } else {
         return Ok(());
     };

@@ -18,9 +18,15 @@ fn from() -> Value {
 }
 
 /// Orders an in-place restore.
-fn order(mut scene: Scene, replaces: Option<&str>) -> Scene {
+fn order(scene: Scene, replaces: Option<&str>) -> Scene {
+    order_with(scene, replaces, json!({}))
+}
+
+/// Like [`order`], with further fields of `spec.restore`.
+fn order_with(mut scene: Scene, replaces: Option<&str>, mut restore: Value) -> Scene {
     let own = json!(scene.world.database.status)["clusterUid"].take();
-    let restore = json!({"from": from(), "replaces": replaces.map_or(own, Value::from)});
+    restore["from"] = from();
+    restore["replaces"] = replaces.map_or(own, Value::from);
     let operation: Operation = read(json!({
         "metadata": {"name": "back", "uid": "back", "creationTimestamp": scene.now},
         "spec": {"database": "orders", "restore": restore},
@@ -91,6 +97,42 @@ fn a_failed_in_place_restore_leaves_the_database_running() {
     report(&mut scene, &["Degraded True PodNotStarting"]);
     scene.pass(31);
     assert_failed(&scene, "RestoreFailed", "staging Database restore-orders");
+}
+
+#[test]
+fn an_in_place_restore_completes_if_the_restored_data_is_at_a_resource_limit() {
+    let mut scene = staged();
+    report(&mut scene, &PREPARED);
+    for (reason, is_complete) in [("MembersNotReady", false), ("WritesBlocked", true)] {
+        let status = scene.world.database.status.as_mut().unwrap();
+        let switch = status.backup.as_mut().unwrap().in_place.as_mut().unwrap();
+        switch.replaces = "previous".into();
+        let ready = status
+            .conditions
+            .iter_mut()
+            .find(|it| it.type_ == "Ready")
+            .unwrap();
+        (ready.status, ready.reason) = ("False".into(), reason.into());
+        scene.settle();
+        assert_eq!(scene.operations[0].is_over(), is_complete, "{reason}");
+    }
+}
+
+#[test]
+fn an_in_place_restore_that_breaks_running_clients_must_be_acknowledged() {
+    let restore = |acknowledged: Option<bool>| {
+        let backup = json!({"restoreNeedsClientRestart": true});
+        let scene = Scene::of(Shape::Quorum, backup, json!({"members": 3}));
+        order_with(
+            scene,
+            None,
+            json!({"acknowledgeClientRestart": acknowledged}),
+        )
+    };
+    for refused in [restore(None), restore(Some(false))] {
+        assert_failed(&refused, "RestoreRefused", "acknowledgeClientRestart: true");
+    }
+    assert!(restore(Some(true)).trial.is_some());
 }
 
 #[test]
