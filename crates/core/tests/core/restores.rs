@@ -129,7 +129,8 @@ fn an_in_place_restore_that_breaks_running_clients_must_be_acknowledged() {
             json!({"acknowledgeClientRestart": acknowledged}),
         )
     };
-    for refused in [restore(None), restore(Some(false))] {
+    for acknowledged in [None, Some(false)] {
+        let refused = restore(acknowledged);
         assert_failed(&refused, "RestoreRefused", "acknowledgeClientRestart: true");
     }
     assert!(restore(Some(true)).trial.is_some());
