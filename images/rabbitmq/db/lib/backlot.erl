@@ -245,8 +245,8 @@ handle('link-apply', Request) ->
     done(backlot_link:take(Request));
 handle('link-status', Request) -> serving(), done(false, backlot_link:status(Request));
 handle(role, _) ->
-    IsWritable = is_member() andalso rabbit:is_running() andalso rabbit_alarm:get_alarms() =:= [],
-    done(false, #{role => peer, writable => IsWritable});
+    % An alarm shows in `health`. Consumers must stay connected, because they can end it.
+    done(false, #{role => peer, writable => is_member() andalso rabbit:is_running()});
 handle(health, _) ->
     case {is_member(), rabbit:is_running()} of
         {true, true} -> health();
@@ -284,7 +284,7 @@ health() ->
         [{'VirtualHostStopped', partlyLost, lists:join(", ", Stopped)} || Stopped =/= []] ++
         [{'MembersMissing', degraded, names(Missing)} || Missing =/= []] ++
         [{'QueuesWithoutLeader', partlyLost, integer_to_list(Voting)} || Voting > 0] ++
-        [{'Alarm', degraded, ["publishers wait: ", names(Alarms)]} || Alarms =/= []],
+        [{'WritesBlocked', degraded, ["resource alarm: ", names(Alarms)]} || Alarms =/= []],
     {Reasons, Verdicts, Texts} = lists:unzip3(Problems),
     IsDrained = rabbit_maintenance:is_being_drained_local_read(node()),
     {Process, IsReady} = case Stopped of [] -> {up, not IsDrained}; _ -> {hung, false} end,
