@@ -113,10 +113,10 @@ class Source:
         self.settle(ends)
         return {key: (stable[key], ends[key]) for key in keys}
 
-    def fetch(self, topic, index, offset):
+    def fetch(self, topic, index, offset, max_bytes=FETCH_BYTES):
         key = topic["name"], index
-        part = dict(index=index, epoch=-1, offset=offset, last=-1, start=-1, most=FETCH_BYTES)
-        asked = dict(replica=-1, wait=500, least=1, most=FETCH_BYTES, committed=True, rack="")
+        part = dict(index=index, epoch=-1, offset=offset, last=-1, start=-1, most=max_bytes)
+        asked = dict(replica=-1, wait=500, least=1, most=max_bytes, committed=True, rack="")
         asked |= dict(topics=[{"id": topic["id"], "partitions": [part]}], forgotten=[])
         told = self.leader(key).call("Fetch", session=0, epoch=-1, **asked)
         told = told["topics"][0]["partitions"][0]

@@ -14,6 +14,7 @@ from time import monotonic, time
 
 from accounts import acls
 from backup import Overtaken
+from continuity import Continuity, RolledBack, offset_key
 from journal import SEEDED, Cluster, key_of
 from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused
 from link import COPIES
@@ -23,6 +24,9 @@ from stream import MARKER, Unfit
 
 FOLLOWS, PROMOTED, WHOLE, DIVERGED = map(key_of, ["follows", "promoted", "whole", "diverged"])
 TICK_SECONDS, LATELY_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
+# A source that was unreachable for this long may return from older volumes. MirrorMaker would then
+# copy its old records again, so it is stopped until the source has been verified.
+UNREACHABLE_SECONDS = 5
 
 
 class Diverged(Exception):
@@ -36,10 +40,6 @@ def dial(host):
     client.read(*unpack(">i", client.read(4)))
     client.call("SaslAuthenticate", text=f"\0link\0{password()}")
     return client
-
-
-def offset_key(connector, name, index):
-    return key_of(connector, cluster="peer", partition=index, topic=name)
 
 
 def follow(own, peer, maker):
@@ -97,10 +97,6 @@ class Progress:
         moved = {key for key, it in copied.items() if it > self.copied.get(key, it)}
         self.copied, now = copied, monotonic()
         ends, starts = peer.offsets(copied, LATEST, True), peer.offsets(copied, EARLIEST)
-        for key, end in peer.offsets([it for it in ends if ends[it] < copied[it]], LATEST).items():
-            if end < copied[key]:
-                own.write({DIVERGED: f"the peer has lost records of topic {key[0]}"})
-                raise Diverged(own.noted(DIVERGED))
         self.passed = {it: max(copied[it], starts[it], self.passed.get(it, 0)) for it in ends}
         # What is missing after a time without sight of the peer may be as old as that time.
         is_first = self.measured < 0
@@ -132,7 +128,8 @@ class Progress:
 class Worker:
     def __init__(self, maker):
         self.maker, self.link, self.hosts = maker, {}, []
-        self.own = self.peer = self.progress = self.task = None
+        self.own = self.peer = self.progress = self.task = self.continuity = None
+        self.reached_at = monotonic()
 
     def answer(self, verb, link, hosts):
         if any(link.get(it) != self.link.get(it) for it in ("id", "role", "include")):
@@ -157,6 +154,7 @@ class Worker:
             who = "the peer"
             self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
             self.peer.refresh()
+            self.reached_at = monotonic()
             if self.peer.journal not in self.peer.topics:
                 raise Refused("it does not serve the link")
             self.peer.read()
@@ -166,11 +164,29 @@ class Worker:
             self.maker.stop()
             return {"flow": "Diverged", "message": f"{error}: seed this mirror anew"}
         except (OSError, Refused, Overtaken, Unfit) as error:
+            if monotonic() > self.reached_at + UNREACHABLE_SECONDS:
+                self.maker.stop(1)
             self.own, self.peer = self.own if who == "the peer" else None, None
             return {"flow": "Connecting", "message": f"waits for {who}: {error}"}
 
+    def verify_source(self, own, peer, connector):
+        """Whether the source is known to have the copied records. Raises Diverged if it has not."""
+        known = self.continuity
+        if not known or known.peer is not peer or known.connector != connector:
+            self.continuity = Continuity(peer, connector)
+        try:
+            return self.continuity.verify(own)
+        except RolledBack as topic:
+            self.maker.stop(0)
+            own.write({DIVERGED: f"the peer has lost records of topic {topic}"})
+            raise Diverged(own.noted(DIVERGED)) from None
+
     def copy(self, own, peer):
         connector = follow(own, peer, self.maker)
+        if not self.verify_source(own, peer, connector):
+            return {"flow": "Connecting", "message": "verifying the peer's partitions"}
+        if not self.link.get("token"):  # Clients wait during a switchover.
+            self.continuity.save(own)
         self.maker.run(own, connector)
         if self.task != self.maker.task:
             self.task, self.progress = self.maker.task, Progress()
