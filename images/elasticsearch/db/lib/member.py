@@ -123,10 +123,16 @@ def health():
     except OSError as error:
         report("unknown", "NoRelay", f"the port for clients is closed, or full: {error}")
     lacks = f"{told['unassigned_shards']} copies of shards are not there"
-    if told["status"] == "red":
-        report("partlyLost", "ShardsLost", f"{lacks}, of some shard all")
+    is_red = told["status"] == "red"
+    lost = f"{told['unassigned_shards']} shards are unassigned, including a primary"
     if "indices" in state["blocks"]:
-        report("degraded", "WritesBlocked", "a volume is nearly full; raise spec.storage.size")
+        full = "a volume is nearly full; raise spec.storage.size"
+        if is_red:
+            both = {"reasons": ["ShardsLost", "WritesBlocked"], "message": f"{lost}, and {full}"}
+            done(output={"process": "up", "ready": True, "cluster": "partlyLost", **both})
+        report("degraded", "WritesBlocked", full)
+    if is_red:
+        report("partlyLost", "ShardsLost", lost)
     if told["status"] == "yellow":
         report("degraded", "CopiesMissing", lacks)
     joined = sum(one["state"] == "joined" for one in members())
