@@ -10,6 +10,8 @@ use backlot_standard::status::Blocked;
 use super::{State, fresh};
 
 const DEFAULT_HANG_TIMEOUT_SECONDS: u32 = 30;
+/// How long an engine may need to notice a killed peer and to elect a leader.
+const TAKEOVER: Duration = Duration::from_secs(30);
 
 /// Why a poll did not find a serving engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,13 @@ impl State {
         self.is_running()
             && self.stalled_volumes.is_empty()
             && (self.engine.symptom.is_none() || self.is_busy())
+    }
+
+    /// Whether the engine may be replacing a hanging peer now. Only a poll shows the result of its election.
+    pub fn is_taking_over(&self) -> bool {
+        let agreed_at = self.engine.takeover_agreed_at;
+        // Frequent polls must not shorten the time after which an engine counts as hung.
+        self.engine.hung_polls == 0 && agreed_at.is_some_and(|at| at.elapsed() < TAKEOVER)
     }
 
     /// Whether the engine was too busy to answer the last poll.

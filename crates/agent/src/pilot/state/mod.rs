@@ -193,6 +193,8 @@ pub struct Engine {
     pub hung_since: Option<Instant>,
     /// What all recent polls have found, and since when.
     pub symptom: Option<(Symptom, Instant)>,
+    /// When this member last agreed to take over from a hanging peer.
+    pub takeover_agreed_at: Option<Instant>,
     /// Polls in a row without an answer.
     pub silent_polls: u32,
     /// Polls in a row in which a follower was not ready.

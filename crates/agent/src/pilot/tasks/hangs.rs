@@ -95,6 +95,17 @@ pub async fn peers_can_take_over(pilot: &Pilot) -> bool {
     answers.into_iter().filter(|confirmed| *confirmed).count() * 2 > members.len() + 1
 }
 
+/// Answers a peer's [`peers_can_take_over`]. If the engine elects its own leader, an agreement starts frequent polls.
+pub fn agree_to_take_over(pilot: &Pilot) -> bool {
+    let mut state = pilot.state.borrow_mut();
+    let agrees = state.can_take_over();
+    if agrees && state.election.is_none() && state.engine.hung_polls == 0 {
+        state.engine.takeover_agreed_at = Some(Instant::now());
+        pilot.poll_now.notify_one();
+    }
+    agrees
+}
+
 /// Sends SIGKILL to all processes of the engine. One that is blocked in the kernel does not exit yet, but it never
 /// runs its own code again, so it cannot acknowledge a write.
 pub fn kill_engine(pilot: &Pilot, why: &'static str) {

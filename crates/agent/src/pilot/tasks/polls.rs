@@ -118,7 +118,7 @@ fn pause(pilot: &Pilot, image: &Image, starting: &mut u64, took: Duration) -> Du
         ELECTING.min(settled)
     } else if (1..SILENT_POLLS).contains(&state.engine.silent_polls) {
         CHANGING.min(settled)
-    } else if busy || !state.is_running() {
+    } else if busy || !state.is_running() || state.is_taking_over() {
         CHANGING.min(settled).max(engine_time)
     } else if matches!(state.engine.symptom, Some((Symptom::Stuck, _))) {
         CHANGING
