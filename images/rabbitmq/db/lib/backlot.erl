@@ -15,7 +15,20 @@ boot() ->
     backlot_accounts:boot("/run/db/accounts"),
     backlot_federation:boot(),
     {ok, _} = application:ensure_all_started(rabbitmq_prelaunch),
+    spawn(fun halt_if_boot_hangs/0),
     is_member() andalso rabbit:boot().
+
+%% If a peer could not resolve this pod's name at first, the boot can wait in global:sync/0 forever
+%% (rabbitmq-server issue 6034). A restart by the agent ends that. The timeout exceeds net_ticktime,
+%% after which an unresponsive peer no longer delays the call.
+halt_if_boot_hangs() ->
+    timer:sleep(5000),
+    case catch rabbit:is_booting() andalso rpc:call(node(), global, sync, [], 40000) of
+        {badrpc, timeout} ->
+            io:format(standard_error, "The boot hangs in global:sync/0. Restarting.~n", []),
+            halt(1);
+        _ -> halt_if_boot_hangs()
+    end.
 
 %% Answers the exit code; the result is in the file.
 verb(Verb, RequestFile, ResultFile, Scratch) ->
@@ -260,7 +273,8 @@ health(Process, Ready, Cluster, Reasons, Message) ->
 
 %% The broker loads, or waits for others, or paused itself.
 waiting() ->
-    {All, _, _} = rabbit_node_monitor:read_cluster_status(),
+    % Early in a boot, the status files may not be found.
+    All = try element(1, rabbit_node_monitor:read_cluster_status()) catch _ -> [node()] end,
     Alive = [Node || Node <- All, lists:member(Node, [node() | nodes()])],
     {Uptime, _} = statistics(wall_clock),
     case length(Alive) * 2 > length(All) orelse Uptime < 15000 of
