@@ -138,7 +138,8 @@ async fn take(pilot: &Rc<Pilot>, step: Step) -> Wait {
             let _ = tokio::time::timeout(RESIGN, resigned(pilot)).await;
             crate::pilot::spool::wait_until_drained(pilot).await;
             pilot.keeper.send(ToKeeper::Exit);
-            return Wait::News;
+            // The drain changed the state, so waiting for a change would repeat this step.
+            return std::future::pending().await;
         }
         (Step::Finish, _) => finish_order(pilot).await,
         (Step::Refuse(blocked), _) => refuse_order(pilot, blocked).await,
