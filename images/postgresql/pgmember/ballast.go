@@ -162,9 +162,14 @@ func pageAddress(path string) (lsn, error) {
 }
 
 // isVolumeFull reports whether a promotion may lack space.
-func isVolumeFull() bool {
+func isVolumeFull() bool { return hasLessSpaceThan(reserveSize()) }
+
+// minSpaceForWrites is above zero because ext4 rejects writes while it reports a few free blocks.
+const minSpaceForWrites = 256 << 10
+
+func hasLessSpaceThan(bytes int64) bool {
 	free, err := freeBytes()
-	return err == nil && free < reserveSize()
+	return err == nil && free < bytes
 }
 
 func removeForSpace(paths []string) error {

@@ -125,7 +125,11 @@ func TestHealthVerdicts(t *testing.T) {
 	check(slow, "up", true, "Overloaded")
 	slow.server.postmaster.state = "T"
 	check(slow, "hung", false, "NotAnswering")
-	slow.ignoredProbe, slow.peers = true, peers
+	slow.ignoredProbe = true
+	check(slow, "stuck", false, "NotAnswering")
+	slow.server.children = nil
+	check(slow, "hung", false, "NotAnswering")
+	slow.peers = peers
 	check(slow, "stuck", false, "NotAnswering")
 
 	closed := observation{follows: true, probeErr: &pq.Error{Code: cannotConnectNow}}

@@ -158,10 +158,12 @@ func obstacle(own lineage, knownHistory history, leader leaderState, segmentSize
 		// Two promotions can choose one number, and PostgreSQL never fetches a history again.
 		return "its timeline history differs from the leader's"
 	case leader.hasSlot && (leader.slotStart == 0 || slotIsAhead):
-		return "the leader no longer has the WAL that it needs"
+		return walRemoved
 	}
 	return ""
 }
+
+const walRemoved = "the leader no longer has the WAL that it needs"
 
 // explainMissingStream returns a refusal or "pending". It creates the slot if that is missing.
 func explainMissingStream(req request) error {
@@ -181,6 +183,12 @@ func explainMissingStream(req request) error {
 	reason := obstacle(w.lineage(end), w.history(state.end.timeline), state, w.segmentSize)
 	if reason == "" && w.newestHistory > state.end.timeline {
 		reason = "it waits for a timeline that the leader does not have"
+	}
+	// A new leader's valid slot can be ahead of the member although the older WAL still exists.
+	mayHaveWAL := (reason == "" || reason == walRemoved) && state.slotStart != 0
+	if mayHaveWAL && hasLessSpaceThan(int64(w.segmentSize)) {
+		// The receiver fails in any case, so its failures do not justify a rebuild.
+		return later("the volume has no room for WAL; raise spec.storage.size")
 	}
 	if reason != "" && receiverKeepsFailing() {
 		return needsClone(req, reason)

@@ -62,6 +62,9 @@ func health(req request) (result, error) {
 	if !report.Ready && isVolumeFull() {
 		report.add("VolumeFull", "the volume is full; raise spec.storage.size")
 	}
+	if report.Ready && !seen.standby && hasLessSpaceThan(minSpaceForWrites) {
+		report.add("WritesBlocked", "the volume is full; raise spec.storage.size or drop tables")
+	}
 	done := result{Output: report, Warnings: seen.warnings()}
 	if !seen.standby {
 		addUnreplicatedState(&done, len(req.peers) > 0)
@@ -93,7 +96,9 @@ func observe(req request) observation {
 		seen.server, _ = liveData().server()
 		postmaster := seen.server.postmaster
 		isBusy := postmaster.state == "R" || postmaster.state == "D" // waits for CPU or disk
-		seen.ignoredProbe = before != "" && !isBusy && postmaster.contextSwitches() == before
+		hasNotRun := before != "" && !isBusy && postmaster.contextSwitches() == before
+		// Stopping during the probe counts as a context switch.
+		seen.ignoredProbe = hasNotRun || postmaster.state == "T"
 	}
 	if sqlState(seen.probeErr) == cannotConnectNow && seen.server.receiver().flushed == 0 {
 		seen.replayErr = errReplaying
@@ -192,6 +197,9 @@ func (o observation) verdictWithoutSQL() healthReport {
 	case o.ignoredProbe:
 		// Open sessions keep working, so the agent would take "hung" for a busy server.
 		report.Process = o.needsRestart()
+		if o.server.runnableChildren() > 0 {
+			report.Process = "stuck"
+		}
 		report.add("NotAnswering", "the postmaster does not accept connections")
 	case o.server.isOverloaded():
 		report.Ready = servesClients

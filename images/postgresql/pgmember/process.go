@@ -122,13 +122,17 @@ func (s server) receiver() receiverProcess {
 // isOverloaded reports whether a lack of CPU time explains why a probe got no response.
 func (s server) isOverloaded() bool {
 	const crowd = 4
+	return s.runnableChildren() >= crowd && s.postmaster.state != "T"
+}
+
+func (s server) runnableChildren() int {
 	runnable := 0
 	for _, child := range s.children {
 		if child.state == "R" {
 			runnable++
 		}
 	}
-	return runnable >= crowd && s.postmaster.state != "T"
+	return runnable
 }
 
 // unblockReplay ends the clients' transactions if replay waits for one of them. The startup
