@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use backlot_standard::refusal::Refusal;
 
 use super::{LIMIT, Link, Side};
@@ -79,13 +79,36 @@ impl Link<'_> {
             .profile
             .script("once")
             .context("the type has no test/once")?;
-        // A mirror may have only the writer's users.
-        let password = shell(self.end(writer), "cat /bindings/db/password")?;
-        let script = format!("export PEER_PASSWORD='{password}'; set -- /bindings/db\n{once}");
-        let write = |side| shell(self.end(side), &script);
-        wait_for("a write", LIMIT, || write(writer).map(Some))?;
-        self.end(writer)
-            .expect_refusal(Refusal::ReadOnly, write(writer.other()))?;
+        let (writer, mirror) = (self.end(writer), self.end(writer.other()));
+        let through_service = format!("set -- /bindings/db\n{once}");
+        wait_for("a write", LIMIT, || {
+            shell(writer, &through_service).map(Some)
+        })?;
+        if !mirror.profile.offers.has_leader {
+            return mirror.expect_refusal(Refusal::ReadOnly, shell(mirror, &through_service));
+        }
+        // A mirror's write Service has no endpoints, so every member is addressed directly. It may have the
+        // writer's users or, after a forced switchover, its own.
+        let password = |end| shell(end, "cat /bindings/db/password");
+        let mut passwords = [password(writer)?, password(mirror)?];
+        for address in shell(mirror, "cat /bindings/db/hosts")?.split(',') {
+            let (host, _) = address.split_once(':').context("a host without a port")?;
+            let is_accepted = wait_for(&format!("a reply from {host}"), LIMIT, || {
+                let script = format!(
+                    "set -- $(mktemp -d); cp /bindings/db/* $1; rm -f $1/host; printf {host} > $1/host\n\
+                     export PEER_PASSWORD='{}'\n{once}",
+                    passwords[0]
+                );
+                let outcome = shell(mirror, &script);
+                if outcome.is_ok() {
+                    return Ok(Some(true));
+                }
+                let refusal = mirror.expect_refusal(Refusal::ReadOnly, outcome);
+                refusal.inspect_err(|_| passwords.reverse())?;
+                Ok(Some(false))
+            })?;
+            ensure!(!is_accepted, "{host} of the mirror accepted a write");
+        }
         Ok(())
     }
 
