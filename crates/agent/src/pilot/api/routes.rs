@@ -64,7 +64,9 @@ pub async fn answer(pilot: Rc<Pilot>, peer: Peer, request: Request<Incoming>) ->
         (&Method::GET, "/v1/manifest") => manifest(&pilot.settings.paths),
         (&Method::POST, "/v1/operations") => post_operation(&pilot, request).await,
         (&Method::POST, peers::PATH) => post_letter(&pilot, &peer, request).await,
-        (&Method::GET, hangs::PATH) if hangs::agree_to_take_over(&pilot) => text(StatusCode::OK, ""),
+        (&Method::GET, hangs::PATH) if hangs::agree_to_take_over(&pilot) => {
+            text(StatusCode::OK, "")
+        }
         (&Method::GET, hangs::PATH) => text(StatusCode::SERVICE_UNAVAILABLE, ""),
         (&Method::GET, "/metrics") => text(StatusCode::OK, &pilot.metrics()),
         (&Method::GET, path) => match path.strip_prefix("/v1/operations/") {
