@@ -53,6 +53,17 @@ fn a_busy_engine_that_does_not_answer_stays_ready() {
 }
 
 #[test]
+fn a_single_engine_that_alternates_between_hung_and_stuck_is_restarted() {
+    let mut member = TestMember::usual();
+    member.start_founded();
+    let script = r#"if rmdir $odd; then state=stuck; else mkdir $odd; state=hung; fi
+        result '{"output":{"process":"'$state'","ready":false}}'; exit 0"#;
+    let odd = member.path("odd");
+    member.behave("health", &format!("odd={}; {script}", odd.display()));
+    member.wait("a restart", || member.status().engine.starts > 1);
+}
+
+#[test]
 fn slow_polls_leave_most_of_the_time_to_a_starting_engine() {
     let mut member = TestMember::usual();
     member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");

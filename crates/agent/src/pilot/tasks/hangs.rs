@@ -100,8 +100,10 @@ pub fn agree_to_take_over(pilot: &Pilot) -> bool {
     let mut state = pilot.state.borrow_mut();
     let agrees = state.can_take_over();
     if agrees && state.election.is_none() && state.engine.hung_polls == 0 {
+        if !state.is_taking_over() {
+            pilot.poll_now.notify_one();
+        }
         state.engine.takeover_agreed_at = Some(Instant::now());
-        pilot.poll_now.notify_one();
     }
     agrees
 }

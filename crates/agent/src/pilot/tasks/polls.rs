@@ -270,6 +270,9 @@ fn take_health(
                 engine.hung_polls + 1,
                 engine.hung_since.or_else(|| Some(Instant::now())),
             )
+        } else if matches!(engine.symptom, Some((Symptom::Stuck, _))) {
+            // Not a recovery: an engine may alternate between both reports.
+            (engine.hung_polls, engine.hung_since)
         } else {
             (0, None)
         };

@@ -1,8 +1,4 @@
 //! Detects a volume that no longer completes writes, by writing and syncing one byte periodically.
-//!
-//! All times are fractions of the hang timeout. With the default of 30 s, a probe runs every 5 s, is reported as
-//! stalled after 10 s, and causes a failover after 18 s. If all volumes stall together, every member has noticed
-//! before the first one asks its peers to take over, and no engine is killed.
 
 use std::fs::File;
 use std::io;
@@ -11,6 +7,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use backlot_standard::manifest::Elections;
 use nix::libc::{EIO, ENOTCONN, EROFS, ESTALE, O_TMPFILE};
 use tokio::time::sleep;
 
@@ -19,6 +16,33 @@ use crate::pilot::tasks::hangs;
 use crate::pilot::{Pilot, disk};
 
 const RETRY: Duration = Duration::from_secs(2);
+
+/// When a probe runs, and what happens how long after it has blocked.
+///
+/// If all volumes stall together, every member must have reported its stall before the first one asks its peers to
+/// take over. No engine is killed then.
+struct Schedule {
+    interval: Duration,
+    report_after: Duration,
+    kill_after: Duration,
+}
+
+impl Schedule {
+    /// An engine that holds its own elections is killed earlier. A blocked process keeps its connections open, so
+    /// its peers need a whole election timeout to notice the kill.
+    fn new(hang_timeout: Duration, elections: Elections) -> Self {
+        let (interval, report_after, kill_after) = if elections == Elections::Engine {
+            (hang_timeout / 10, hang_timeout / 4, hang_timeout * 2 / 5)
+        } else {
+            (hang_timeout / 6, hang_timeout / 3, hang_timeout * 3 / 5)
+        };
+        Self {
+            interval: interval.min(Duration::from_secs(5)),
+            report_after: report_after.min(Duration::from_secs(10)),
+            kill_after,
+        }
+    }
+}
 
 /// Where a probe writes.
 #[derive(Clone)]
@@ -40,18 +64,19 @@ pub fn spawn(pilot: &Rc<Pilot>) {
             0 => Target::File(pilot.state_directory.join("probe")),
             _ => Target::Unnamed(pilot.settings.paths.at(&volume.path)),
         };
-        tokio::task::spawn_local(watch(pilot.clone(), volume.name.clone(), target));
+        let elections = image.manifest.elections;
+        tokio::task::spawn_local(watch(pilot.clone(), volume.name.clone(), target, elections));
     }
 }
 
-async fn watch(pilot: Rc<Pilot>, volume: String, target: Target) {
+async fn watch(pilot: Rc<Pilot>, volume: String, target: Target, elections: Elections) {
     loop {
-        let interval = (pilot.state.borrow().hang_timeout() / 6).min(Duration::from_secs(5));
-        sleep(interval).await;
+        let schedule = || Schedule::new(pilot.state.borrow().hang_timeout(), elections);
+        sleep(schedule().interval).await;
         tokio::select! {
             biased;
             () = wait_until_writable(&target) => {}
-            () = escalate(&pilot, &volume) => {}
+            () = escalate(&pilot, &volume, schedule()) => {}
         }
         if pilot.state.borrow().stalled_volumes.contains(&volume) {
             log::event(
@@ -65,24 +90,29 @@ async fn watch(pilot: Rc<Pilot>, volume: String, target: Target) {
 }
 
 /// Reports the stall, and later hands the member's work to its peers. Never returns.
-async fn escalate(pilot: &Pilot, volume: &str) {
-    let timeout = pilot.state.borrow().hang_timeout();
-    let report_after = (timeout / 3).min(Duration::from_secs(10));
-    sleep(report_after).await;
+async fn escalate(pilot: &Pilot, volume: &str, schedule: Schedule) {
+    sleep(schedule.report_after).await;
     log::event(
         Level::Error,
         "the volume does not complete writes",
         &[("volume", &volume)],
     );
     pilot.update(|state| state.stalled_volumes.insert(volume.to_owned()));
-    sleep((timeout * 3 / 5).saturating_sub(report_after)).await;
+    sleep(schedule.kill_after.saturating_sub(schedule.report_after)).await;
+    let mut killed_start = None;
     loop {
         // Where agents elect, only the leader matters. In other engines any member may lead a part of the data.
-        let blocks_clients = {
+        let (start, blocks_clients) = {
             let state = pilot.state.borrow();
-            state.engine.running.is_some() && (state.leads || state.election.is_none())
+            let start = state.engine.running.map(|it| it.starts);
+            (
+                start,
+                start.is_some() && (state.leads || state.election.is_none()),
+            )
         };
-        if blocks_clients && hangs::peers_can_take_over(pilot).await {
+        // A killed engine remains until the volume thaws, and each request makes the peers poll more often.
+        if blocks_clients && start != killed_start && hangs::peers_can_take_over(pilot).await {
+            killed_start = start;
             hangs::kill_engine(pilot, "its volume does not complete writes");
         }
         sleep(RETRY).await;
@@ -123,6 +153,24 @@ fn write(target: &Target) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_common_stall_is_reported_everywhere_before_an_engine_is_killed() {
+        for timeout in [10, 30, 45, 86_400].map(Duration::from_secs) {
+            for elections in [Elections::Agent, Elections::Engine] {
+                let schedule = Schedule::new(timeout, elections);
+                assert!(schedule.interval + schedule.report_after < schedule.kill_after);
+                assert!(schedule.interval + schedule.kill_after < timeout);
+            }
+        }
+    }
+
+    #[test]
+    fn half_of_the_hang_timeout_remains_for_an_engines_own_election() {
+        let timeout = Duration::from_secs(30);
+        let schedule = Schedule::new(timeout, Elections::Engine);
+        assert!(schedule.interval + schedule.kill_after <= timeout / 2);
+    }
 
     #[test]
     fn a_full_volume_is_not_a_failed_volume() {
