@@ -49,6 +49,14 @@ func (s *store) Page(from Place, base int64) (Page, error) {
 	begin, end := newRevBytes(), newRevBytes()
 	revToBytes(revision{from.Main, from.Sub}, begin)
 	revToBytes(revision{main: last + 1}, end)
+	if !isState && from.Sub > 0 {
+		// A mirror cannot compare its data in the middle of a revision. The previous page named
+		// this change, so it is missing only if the store was rolled back.
+		places, _ := s.few(begin, end)
+		if len(places) == 0 || bytesToRev(places[0]) != (revision{from.Main, from.Sub}) {
+			return Page{}, ErrFutureRev
+		}
+	}
 	for {
 		places, values := s.few(begin, end)
 		if len(places) == 0 {
