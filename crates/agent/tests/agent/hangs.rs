@@ -64,6 +64,22 @@ fn a_single_engine_that_alternates_between_hung_and_stuck_is_restarted() {
 }
 
 #[test]
+fn a_promotion_that_returns_the_role_does_not_depend_on_the_role_verb() {
+    let mut group = Group::start();
+    let former = group.wait_for_leader(None);
+    let promote = r#"echo 'exit 31' >"$DB_ROOT/behave/role"; touch "$DB_ROOT/run/db/writable"
+        result '{"output":{"role":"leader","writable":true}}'; exit 0"#;
+    for follower in (0..3).filter(|index| *index != former) {
+        group.members[follower].behave("promote", promote);
+    }
+    group.members[former].kill();
+    let leader = &group.members[group.wait_for_leader(Some(former))];
+    leader.wait("the role that promote returned", || {
+        leader.status().role.is_some_and(|it| it.writable)
+    });
+}
+
+#[test]
 fn slow_polls_leave_most_of_the_time_to_a_starting_engine() {
     let mut member = TestMember::usual();
     member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");

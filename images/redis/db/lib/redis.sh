@@ -54,12 +54,18 @@ redis() {
 # `before` how many bytes the group had written before it. With a link the mark may be the peer's:
 # then `foreign` is its name and epoch, which says nothing about elections here.
 look() {
-  role='' master_host='' master_link_status='' master_sync_in_progress=0 held='' marked=0 before=0
-  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) foreign='' aof_current_size=0
+  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) held=''
   [ -n "${DB_LINK_ROLE-}" ] && marks='backlot_*' || marks=$mark
   text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory clients
 CONFIG GET bind
 FUNCTION LIST LIBRARYNAME $marks WITHCODE") && held=no
+  parse_state
+}
+
+# parse_state: sets the variables of `look` from $text and $held.
+parse_state() {
+  role='' master_host='' master_link_status='' master_sync_in_progress=0 marked=0 before=0
+  foreign='' aof_current_size=0
   # `read` would ask for every byte by itself.
   IFS=$(printf '\n\r') && set -f
   for line in $text; do

@@ -140,6 +140,7 @@ async fn carry_out(
         shorten_stop(pilot, image, order).await;
         return stop(pilot).await;
     };
+    // This also prevents an engine restart, so that what the verb has read stays valid.
     let quiet = pilot.lanes.clear(Lane::Lifecycle).await;
     if pilot.state.borrow().election.as_ref() != Some(order) || next(pilot, image) != act {
         return Ok(());
@@ -193,12 +194,25 @@ async fn carry_out(
         pilot.update_session(|session| session.finish(verb));
     }
     // Elections wait for the position, and clients for the news that there is a leader.
-    let answered = polls::ask_role(pilot, starts).await;
+    let answered = refresh_role(pilot, starts, &outcome).await;
     if verb == Verb::Demote {
         // Its health as the leader does not show that it can serve readers now.
         pilot.poll_now.notify_one();
     }
     answered
+}
+
+/// Takes the role from the output of the verb that changed it, or else calls `role` (SPEC §5.4).
+async fn refresh_role(pilot: &Pilot, starts: u32, outcome: &Outcome) -> Result<(), String> {
+    let Ok(role) = outcome.output::<RoleOutput>() else {
+        return polls::ask_role(pilot, starts).await;
+    };
+    pilot.update(|state| {
+        if state.engine.running.is_some_and(|it| it.starts == starts) {
+            state.role = Answer::now(role);
+        }
+    });
+    Ok(())
 }
 
 /// Calls the verb, and again if a follower's engine is only slow to leave its leader: a busy machine must not cost it its
