@@ -8,8 +8,10 @@ from contextlib import suppress
 from time import monotonic, sleep
 
 import mirror
+from continuity import is_same_batch
 from journal import SEEDED, Cluster, batch_of, key_of
 from kafka import Client, Refused
+from stream import head
 
 LINK = {"id": "rollback", "role": "Mirror", "include": ["orders"]}
 CONNECTOR = "records-0"
@@ -18,8 +20,8 @@ CONNECTOR = "records-0"
 class Maker:
     task = None
 
-    def run(self, _, connector):
-        self.task = connector
+    def run(self, _, connector, excluded):
+        self.task = connector, excluded
 
     def stop(self, *_):
         self.task = None
@@ -67,9 +69,26 @@ def start_worker(expected_flow):
     return worker
 
 
+class Leaderless(Client):
+    topic = "orders"
+
+    def topics(self):
+        topics = super().topics()
+        topics[self.topic]["partitions"][0]["leader"] = -1
+        return topics
+
+
 def unreachable(_):
     raise ConnectionRefusedError
 
+
+# Compaction is not a rollback.
+saved = head(batch_of([(b"a", b"1"), (b"b", b"2")]))
+assert not is_same_batch(saved, saved._replace(crc=0))
+assert not is_same_batch(saved, saved._replace(crc=0, count=1, span=0))
+assert is_same_batch(saved, saved._replace(crc=0, count=1))
+assert is_same_batch(saved, saved._replace(crc=0, flags=saved.flags | 64))
+assert is_same_batch(saved, saved._replace(crc=0, first=2))
 
 mirror.dial, mirror.acls = Client, lambda _: {mirror.COPIES}
 cluster = Cluster(LINK, Client(seconds=20), Client)
@@ -78,6 +97,15 @@ replace_source(b"first", b"second")
 cluster.write({mirror.FOLLOWS: SEEDED, mirror.offset_key(CONNECTOR, "orders", 0): 1})
 start_worker("Replicating")
 restarted = start_worker("Replicating")
+
+# An offline topic does not stop the others, and is verified before it is copied again.
+mirror.dial, mirror.OFFLINE_SECONDS = Leaderless, 1
+partial = start_worker("Stalled")
+assert partial.maker.task == (CONNECTOR, ["orders"])
+assert partial.progress.configured > 0, "topic configurations were not copied"
+mirror.dial, partial.peer.client = Client, Client()
+replace_source(b"first", b"other")
+assert partial.tend()["flow"] == "Diverged"
 
 # Producers have reached the copied offset again.
 replace_source(b"first", b"other")
@@ -90,6 +118,12 @@ cluster.write({mirror.DIVERGED: ""})
 mirror.dial, restarted.peer = unreachable, None
 sleep(5)
 assert restarted.maker.task
+assert restarted.tend()["flow"] == "Connecting"
+assert restarted.maker.task is None
+
+# The same applies to a source that answers, but whose journal is offline.
+mirror.dial, Leaderless.topic = Leaderless, cluster.journal
+restarted.maker.run(None, CONNECTOR, [])
 assert restarted.tend()["flow"] == "Connecting"
 assert restarted.maker.task is None
 cluster.delete(["orders", cluster.journal])

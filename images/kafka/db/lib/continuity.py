@@ -39,9 +39,13 @@ def is_same_batch(saved, found):
 class Continuity:
     """The checks for one connection to the source. A key is a topic name and a partition index."""
 
-    def __init__(self, peer, connector):
-        self.peer, self.connector = peer, connector
-        self.unverified, self.unsaved = list(peer.keys), []
+    def __init__(self, peer, connector, excluded):
+        self.scope = peer, connector, excluded
+        self.peer, self.connector, self.excluded = self.scope
+        self.unverified, self.unsaved = self.keys(), []
+
+    def keys(self):
+        return [key for key in self.peer.keys if key[0] not in self.excluded]
 
     def header_key(self, key):
         return key_of("batch", of=self.connector, partition=key[1], topic=key[0])
@@ -64,7 +68,7 @@ class Continuity:
 
     def verify(self, own):
         """Returns whether all partitions have been verified. Raises RolledBack."""
-        for key, end in self.peer.offsets(self.peer.keys, LATEST).items():
+        for key, end in self.peer.offsets(self.keys(), LATEST).items():
             if end <= self.last_copied(own, key):
                 raise RolledBack(key[0])
         deadline = monotonic() + PASS_SECONDS
@@ -79,7 +83,7 @@ class Continuity:
 
     def save(self, own):
         """Saves the headers of newly copied batches. Call it only after `verify` returned true."""
-        self.unsaved = self.unsaved or list(self.peer.keys)
+        self.unsaved = self.unsaved or self.keys()
         headers, deadline = {}, monotonic() + PASS_SECONDS
         while self.unsaved and monotonic() < deadline:
             key = self.unsaved.pop()

@@ -1,6 +1,7 @@
 """The process of MirrorMaker 2 (build/Mirror.java), and its settings."""
 
 import json
+import re
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -33,7 +34,7 @@ def under(prefix, values):
     return {f"{prefix}.{key}": it for key, it in values.items()}
 
 
-def settings(own, name, heap):
+def settings(own, name, heap, excluded):
     target = {
         "bootstrap.servers": ",".join(f"{it['host']}:9094" for it in own.brokers.values()),
         "security.protocol": "SSL",
@@ -67,7 +68,7 @@ def settings(own, name, heap):
         **under("target.cluster", target | {"alias": "own"}),
         "replication.policy.class": "Mirror$Names",
         "topics": pattern(own.link.get("include")),
-        "topics.exclude": "",
+        "topics.exclude": ",".join(map(re.escape, excluded)),
         "offset-syncs.topic.location": "target",
     }
     records = {
@@ -103,14 +104,14 @@ class Maker:
     def is_ready(self):
         return self.process and self.process.poll() is None and READY.exists()
 
-    def run(self, own, name):
-        task = own.journal_id, name, own.link.get("include")
+    def run(self, own, name, excluded):
+        task = own.journal_id, name, own.link.get("include"), excluded
         if task == self.task and (
             self.process.poll() is None or monotonic() < self.started + RESTART_SECONDS
         ):
             return
         self.stop()
-        given = json.dumps(settings(own, name, self.heap)).encode()
+        given = json.dumps(settings(own, name, self.heap, excluded)).encode()
         command = ["/opt/java/bin/java", *self.java, f"-Dbacklot.journal={own.journal}"]
         command += ["-Dlog4j2.configurationFile=/db/lib/mirror-log.properties", "-Xss512k"]
         command += ["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError", "-Djava.io.tmpdir=/run/db"]

@@ -27,6 +27,8 @@ TICK_SECONDS, LATELY_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
 # A source that was unreachable for this long may return from older volumes. MirrorMaker would then
 # copy its old records again, so it is stopped until the source has been verified.
 UNREACHABLE_SECONDS = 5
+# Longer than a leader election, because excluding a topic restarts MirrorMaker.
+OFFLINE_SECONDS = 30
 
 
 class Diverged(Exception):
@@ -130,6 +132,7 @@ class Worker:
         self.maker, self.link, self.hosts = maker, {}, []
         self.own = self.peer = self.progress = self.task = self.continuity = None
         self.reached_at = monotonic()
+        self.offline_since = {}
 
     def answer(self, verb, link, hosts):
         if any(link.get(it) != self.link.get(it) for it in ("id", "role", "include")):
@@ -154,10 +157,10 @@ class Worker:
             who = "the peer"
             self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
             self.peer.refresh()
-            self.reached_at = monotonic()
             if self.peer.journal not in self.peer.topics:
                 raise Refused("it does not serve the link")
             self.peer.read()
+            self.reached_at = monotonic()
             who = "a partition"
             return self.copy(self.own, self.peer)
         except Diverged as error:
@@ -169,11 +172,21 @@ class Worker:
             self.own, self.peer = self.own if who == "the peer" else None, None
             return {"flow": "Connecting", "message": f"waits for {who}: {error}"}
 
-    def verify_source(self, own, peer, connector):
+    def offline_topics(self, peer):
+        """The topics with a partition that has had no leader for OFFLINE_SECONDS."""
+        now = monotonic()
+        self.offline_since = {
+            name: self.offline_since.get(name, now)
+            for name, topic in peer.selected.items()
+            if any(it["leader"] not in peer.brokers for it in topic["partitions"].values())
+        }
+        return sorted(name for name, at in self.offline_since.items() if now > at + OFFLINE_SECONDS)
+
+    def verify_source(self, own, peer, connector, excluded):
         """Whether the source is known to have the copied records. Raises Diverged if it has not."""
         known = self.continuity
-        if not known or known.peer is not peer or known.connector != connector:
-            self.continuity = Continuity(peer, connector)
+        if not known or known.scope != (peer, connector, excluded):
+            self.continuity = Continuity(peer, connector, excluded)
         try:
             return self.continuity.verify(own)
         except RolledBack as topic:
@@ -183,21 +196,25 @@ class Worker:
 
     def copy(self, own, peer):
         connector = follow(own, peer, self.maker)
-        if not self.verify_source(own, peer, connector):
+        offline = self.offline_topics(peer)
+        if not self.verify_source(own, peer, connector, offline):
             return {"flow": "Connecting", "message": "verifying the peer's partitions"}
         if not self.link.get("token"):  # Clients wait during a switchover.
             self.continuity.save(own)
-        self.maker.run(own, connector)
+        self.maker.run(own, connector, offline)
         if self.task != self.maker.task:
             self.task, self.progress = self.maker.task, Progress()
-        ends, lag = self.progress.measure(own, peer, connector)
-        seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0
-        has_all = not lag and ends.keys() <= set(own.keys)
-        told = {"lag": lag, "lagSeconds": seconds}
         token, progress = self.link.get("token"), self.progress
         if token != progress.token or monotonic() > progress.configured + CONFIGS_SECONDS:
             take_configs(own, peer)
             progress.token, progress.configured = token, monotonic()
+        if offline:
+            why = "these topics have a partition without a leader at the source, and are not copied"
+            return {"flow": "Stalled", "message": f"{why}: {', '.join(offline)}"}
+        ends, lag = self.progress.measure(own, peer, connector)
+        seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0
+        has_all = not lag and ends.keys() <= set(own.keys)
+        told = {"lag": lag, "lagSeconds": seconds}
         if token:
             told["reached"] = has_all and peer.token(ends) == token
         moves = monotonic() < self.progress.arrived + LATELY_SECONDS

@@ -23,8 +23,10 @@ boot() ->
 %% after which an unresponsive peer no longer delays the call.
 halt_if_boot_hangs() ->
     timer:sleep(5000),
-    case catch rabbit:is_booting() andalso rpc:call(node(), global, sync, [], 40000) of
-        {badrpc, timeout} ->
+    SyncHangs = fun() -> rpc:call(node(), global, sync, [], 40000) =:= {badrpc, timeout} end,
+    % The boot can finish while the call waits.
+    case catch rabbit:is_booting() andalso SyncHangs() andalso rabbit:is_booting() of
+        true ->
             io:format(standard_error, "The boot hangs in global:sync/0. Restarting.~n", []),
             halt(1);
         _ -> halt_if_boot_hangs()
