@@ -110,7 +110,7 @@ config:
     description: "Java's heap, at most the memory less 192Mi. The rest caches files."}
   logLevel: {type: string, enum: [error, warn, info, debug], default: info,
     description: Level of the server's log.}
-  restore.keepExpired: {type: boolean, default: false,
+  restore.keepExpired: {type: boolean, apply: live, default: false,
     description: "Whether restored topics get retention.ms=-1, so that old records stay."}
   sasl.enabled.mechanisms: {type: string, enum: [SCRAM-SHA-512, "SCRAM-SHA-512,PLAIN"],
     default: "SCRAM-SHA-512,PLAIN", description: How clients log in. PLAIN shows the password.}

@@ -146,7 +146,6 @@ def render():
     from listeners import for_clients, properties
 
     limit, given = memory(320 << 20), settings("restart", "immutable", typed=False)
-    del given["restore.keepExpired"]  # not Kafka's
     # A broker lives from the page cache. Beside the heap Java needs 130 MiB, verbs and agent 32.
     usual = min(max(limit // 2 - (48 << 20), 112 << 20), 6 << 30) if limit else 512 << 20
     heap = int(given.pop("heap") or usual)
@@ -333,6 +332,8 @@ def can_disrupt():
 def take_settings(client):
     """Live settings are kept by the cluster itself, and win over files."""
     wanted, changed = settings("live", typed=False), False
+    # Not a setting of Kafka: a restore reads it from its own request.
+    of_image = {"restore.keepExpired": wanted.pop("restore.keepExpired")}
     default = {"kind": 4, "name": "", "keys": None}  # of all brokers
     while True:
         told = client.call("DescribeConfigs", resources=[default], synonyms=False, docs=False)
@@ -344,7 +345,7 @@ def take_settings(client):
             if value != values.get(key)
         ]
         if not changes:
-            return changed, values
+            return changed, values | of_image
         resources = [{**default, "configs": changes}]
         client.call("IncrementalAlterConfigs", resources=resources, check=False)
         changed = True
