@@ -272,7 +272,8 @@ def forget():
 def rebalance():
     from replicas import reassign
 
-    if COPIES:
+    # Dedicated controllers start before the first broker, and cannot list topics.
+    if COPIES or not any(one["number"] in brokers for one in joined):
         done()
     client, _ = connect()
     reassign(client, brokers)
