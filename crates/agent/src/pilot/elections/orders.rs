@@ -130,6 +130,7 @@ fn lacks_data(state: &State, image: &Image) -> bool {
     lacks && state.engine.running.is_none()
 }
 
+/// Holds the lifecycle lane during a verb. That prevents an engine restart, so what the verb has read stays valid.
 async fn carry_out(
     pilot: &Rc<Pilot>,
     image: &Image,
@@ -140,7 +141,6 @@ async fn carry_out(
         shorten_stop(pilot, image, order).await;
         return stop(pilot).await;
     };
-    // This also prevents an engine restart, so that what the verb has read stays valid.
     let quiet = pilot.lanes.clear(Lane::Lifecycle).await;
     if pilot.state.borrow().election.as_ref() != Some(order) || next(pilot, image) != act {
         return Ok(());
