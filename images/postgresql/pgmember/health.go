@@ -114,8 +114,8 @@ func (o observation) hasChecksumFailures() bool {
 	return parseNumber(o.status["checksum_failures"]) > 0
 }
 
-// needsRestart is the process state that makes the agent restart the server. The agent does not
-// restart the only member for "stuck", nor a busy member for "hung".
+// needsRestart is the process state that makes the agent restart the server. The agent is slow
+// to restart the only member for "stuck", and a busy member for "hung".
 func (o observation) needsRestart() string {
 	if len(o.peers) == 0 {
 		return "hung"

@@ -165,12 +165,19 @@ func linkFollow(req request) (done result, err error) {
 	return done, removeAll(onVolume("db.seeded"), inRunDir("link.lag"))
 }
 
-func followPeer(req request) error {
-	password := req.passfileLine(linkUser, "link/password")
-	if err := replaceFile(inRunDir(passFile), password); err != nil {
+// followPeer withholds the password until link-status has verified the peer's WAL (ADR 46).
+func followPeer(req request) (err error) {
+	config := leadsMarker + readOptional(inRunDir("peer.conf"))
+	isVerified := config == readOptional(inRunDir(upstreamFile)) && exists(inRunDir(passFile))
+	if isVerified || exists(onVolume("db.seeded")) {
+		err = replaceFile(inRunDir(passFile), req.passfileLine(linkUser, "link/password"))
+	} else {
+		err = removeAll(inRunDir(passFile))
+	}
+	if err != nil {
 		return err
 	}
-	if err := setUpstream(leadsMarker + readOptional(inRunDir("peer.conf"))); err != nil {
+	if err := setUpstream(config); err != nil {
 		return err
 	}
 	return discardLeaderState(req)

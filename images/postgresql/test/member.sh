@@ -47,7 +47,7 @@ set_up() {
 launch() {
   ok render
   cp $DB_SCRATCH/*.conf /run/db
-  MEMBERS=2 setsid /db/lib/start >> /tmp/log 2>&1 < /dev/null &
+  setsid /db/lib/start >> /tmp/log 2>&1 < /dev/null &
   echo $! > /tmp/pid
 }
 start() {
@@ -84,5 +84,5 @@ grants() {
   printf '%s\n' "one keep ${1:+$1:database:app}" 'two keep Read:database:app' > $DB_ACCOUNTS
   expect '"refused":{}\|"changed":false}' account
 }
-as() { PGPASSWORD=secret psql -XAtq -h 127.0.0.1 -U "$1" app -c "$2" 2>&1; }
+as() { PGPASSWORD=secret psql -XAtq -h 127.0.0.1 -U "$1" "${DATABASE:-app}" -c "$2" 2>&1; }
 denied() { as "$@" | grep -q 'permission denied' || fail "not denied: $*"; }

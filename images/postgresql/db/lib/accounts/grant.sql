@@ -12,7 +12,8 @@ select case :'access' when 'Read' then 'connect' else 'connect, temporary' end a
 \ir granted.sql
 begin;
 -- Grant once for each owner, so that what the owner revokes afterwards stays revoked.
-select count(*) filter (where owner = :'owner' and access in (:'access', 'Write')) = 0 as is_new,
+select count(*) filter (where :'owner' in (owner, 'owner:' || owner)
+    and access in (:'access', 'Write')) = 0 as is_new,
   greatest(max(access), :'access') || '=' || :'owner' as record
   from :granted join pg_database on oid = database where datname = :'database' \gset
 -- Earlier images used a shared role. Its members get only what the owner left to that role.
@@ -31,9 +32,13 @@ select format('grant %s on %s to %I', string_agg(privilege, ', '), pg_class.oid:
     and (:'shared' = '' or (:'shared', upper(privilege)) in
       (select pg_get_userbyid(grantee), privilege_type from aclexplode(relacl)))
   group by pg_class.oid \gexec
-alter default privileges for role :"owner" grant usage on schemas to :"name";
-alter default privileges for role :"owner" grant :tables on tables to :"name";
-alter default privileges for role :"owner" grant :sequences on sequences to :"name";
+-- The owner's grant may be revoked now and return later (disown.sql).
+select string_agg(quote_ident(rolname), ', ') as owners from pg_roles
+  where :'owner' in (rolname, 'owner:' || rolname) and (rolname <> :'name' or rolname = :'owner')
+  \gset
+alter default privileges for role :owners grant usage on schemas to :"name";
+alter default privileges for role :owners grant :tables on tables to :"name";
+alter default privileges for role :owners grant :sequences on sequences to :"name";
 alter role :"name" in database :"database" set backlot.access = :'record';
 \endif
 grant :entry on database :"database" to :"name";
