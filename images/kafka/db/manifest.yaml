@@ -119,8 +119,9 @@ config:
     description: Partitions of a new topic.}
   auto.create.topics.enable: {type: boolean, default: false,
     description: Whether a topic is created when a client first asks for it.}
+  # The retention defaults are Kafka's own and not values, so that a copy sees which ones are unset.
   log.retention.ms: {type: duration, apply: live, minimum: 1000, maximum: 3153600000000,
-    default: 7d, example: 3d, description: Age at which records are deleted.}
+    default: one week, example: 3d, description: Age at which records are deleted.}
   log.retention.bytes: {type: bytes, apply: live, minimum: 1048576, default: no limit,
     description: Size of a partition from which its oldest records are deleted.}
   log.segment.bytes: {type: bytes, apply: live, minimum: 1048576, maximum: 2147483647, default: 1Gi,
@@ -128,7 +129,7 @@ config:
   log.roll.ms: {type: duration, apply: live, minimum: 60000, maximum: 3153600000000, default: 7d,
     description: Age at which a new log file is begun.}
   log.cleanup.policy: {type: string, apply: live, enum: [delete, compact, "compact,delete"],
-    default: delete, description: What becomes of old records.}
+    default: deletion, description: What becomes of old records.}
   log.cleaner.delete.retention.ms: {type: duration, apply: live, maximum: 3153600000000,
     default: 1d, description: How long compacted topics show that a key was deleted.}
   log.message.timestamp.type: {type: string, apply: live, enum: [CreateTime, LogAppendTime],

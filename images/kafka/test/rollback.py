@@ -98,6 +98,14 @@ cluster.write({mirror.FOLLOWS: SEEDED, mirror.offset_key(CONNECTOR, "orders", 0)
 start_worker("Replicating")
 restarted = start_worker("Replicating")
 
+# The mirror itself has lost a record.
+end = key_of("end", of=CONNECTOR, partition=0, topic=cluster.topics["orders"]["id"])
+cluster.read()
+assert cluster.noted(end) == 2
+cluster.write({end: 3})
+start_worker("Diverged")
+cluster.write({end: 2, mirror.DIVERGED: ""})
+
 # An offline topic does not stop the others, and is verified before it is copied again.
 mirror.dial, mirror.OFFLINE_SECONDS = Leaderless, 1
 partial = start_worker("Stalled")

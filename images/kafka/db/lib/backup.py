@@ -13,6 +13,17 @@ PATIENCE_SECONDS = 120  # for a failover
 FETCH_BYTES = 1 << 20  # a larger batch comes whole
 
 
+def inherited_retention(configs):
+    """The retention settings that a topic inherits from spec.config, given its DescribeConfigs.
+
+    A copy in a cluster without these settings would delete records that the source keeps.
+    """
+    cluster_default = 3
+    keys = "cleanup.policy", "retention.ms", "retention.bytes"
+    inherited = (it for it in configs if it["source"] == cluster_default)
+    return {it["name"]: it["value"] for it in inherited if it["name"] in keys}
+
+
 class Overtaken(Exception):
     """Records were deleted before they were read."""
 
@@ -91,6 +102,7 @@ class Source:
                 # A partition that is being moved has additional replicas.
                 factor = min(len(it["replicas"]) for it in topic["partitions"].values())
                 topic["factor"] = intended_factor(factor, registered)
+                topic["inherited"] = inherited_retention(configs)
                 topics.append({**topic, "configs": own, "compacted": "compact" in policy})
         return topics, groups
 
@@ -183,7 +195,7 @@ def write(source, file):
     out = Writer(file)
     for topic in topics:
         count = len(topic["partitions"])
-        fields = {key: topic[key] for key in ("name", "configs", "factor")}
+        fields = {key: topic[key] for key in ("name", "configs", "inherited", "factor")}
         out.put(b"T", partitions=count, **fields)
         for index in range(count):
             while True:  # ends, at the latest when the partition begins behind the cut

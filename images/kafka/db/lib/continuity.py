@@ -1,4 +1,4 @@
-"""Detects a link source that has lost records which its mirror has copied (ADR 45).
+"""Detects a link source or a mirror that has lost copied records (ADR 45).
 
 A source that returns from older volumes reuses offsets and leader epochs. The mirror therefore
 keeps the header of a recently copied batch per partition, and compares it after each reconnect.
@@ -16,7 +16,7 @@ PASS_SECONDS = 0.5
 
 
 class RolledBack(Exception):
-    """The source lacks copied records of the topic that the argument names."""
+    """The source or the mirror lacks records that were copied."""
 
 
 def offset_key(connector, name, index):
@@ -43,6 +43,7 @@ class Continuity:
         self.scope = peer, connector, excluded
         self.peer, self.connector, self.excluded = self.scope
         self.unverified, self.unsaved = self.keys(), []
+        self.mirror_ends = {}
 
     def keys(self):
         return [key for key in self.peer.keys if key[0] not in self.excluded]
@@ -66,18 +67,36 @@ class Continuity:
         except Overtaken:
             return None
 
+    def verify_mirror(self, own):
+        """After a power loss, MirrorMaker's offsets can survive the records that it wrote."""
+        keys = [
+            (name, index)
+            for name, index in own.keys
+            if own.topics[name]["partitions"][index]["leader"] in own.brokers
+            and self.last_copied(own, (name, index)) >= 0
+        ]
+        for (name, index), end in own.offsets(keys, LATEST).items():
+            key = key_of("end", of=self.connector, partition=index, topic=own.topics[name]["id"])
+            # A restarted leader's high watermark can lag, so only the end of its log is proof.
+            saved, partition = own.noted(key, 0), (name, index)
+            if end < saved and own.offsets([partition], LATEST, None)[partition] < saved:
+                raise RolledBack(f"this mirror has lost records of topic {name}")
+            if end > saved:
+                self.mirror_ends[key] = end
+
     def verify(self, own):
         """Returns whether all partitions have been verified. Raises RolledBack."""
+        self.verify_mirror(own)
         for key, end in self.peer.offsets(self.keys(), LATEST).items():
             if end <= self.last_copied(own, key):
-                raise RolledBack(key[0])
+                raise RolledBack(f"the peer has lost records of topic {key[0]}")
         deadline = monotonic() + PASS_SECONDS
         while self.unverified and monotonic() < deadline:
             key = self.unverified[-1]
             if saved := self.saved_header(own, key):
                 found = self.fetch_header(key, saved.first + saved.span)
                 if found and not is_same_batch(saved, found):
-                    raise RolledBack(key[0])
+                    raise RolledBack(f"the peer has lost records of topic {key[0]}")
             self.unverified.pop()
         return not self.unverified
 
@@ -92,4 +111,5 @@ class Continuity:
                 found = self.fetch_header(key, copied)
                 if found and found.first <= copied:
                     headers[self.header_key(key)] = found
-        own.write(headers)
+        own.write(headers | self.mirror_ends)
+        self.mirror_ends = {}

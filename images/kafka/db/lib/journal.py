@@ -12,7 +12,7 @@ from io import BytesIO
 from struct import pack
 from time import time
 
-from backup import Source
+from backup import Source, inherited_retention
 from kafka import EARLIEST, INTERNAL, LATEST, OF_LINKS, Refused, length, read_length
 from restore import crc
 from stream import HEAD, Head
@@ -65,18 +65,30 @@ class Cluster(Source):
         listed = sorted((self.topics[name]["id"], at, end) for (name, at), end in ends.items())
         return f"{sum(ends.values())}-{sha256(repr(listed).encode()).hexdigest()}"
 
+    def describe(self, kind, names):
+        resources = [{"kind": kind, "name": it, "keys": None} for it in names]
+        reply = self.client.call("DescribeConfigs", resources=resources, synonyms=False, docs=False)
+        return {it["name"]: it["configs"] for it in reply["results"]}
+
     def configs(self, names):
         """By topic (2), those that are its own (1) and are mirrored."""
-        asked = [{"kind": 2, "name": it, "keys": None} for it in names]
-        told = self.client.call("DescribeConfigs", resources=asked, synonyms=False, docs=False)
         return {
-            topic["name"]: {
+            topic: {
                 it["name"]: it["value"]
-                for it in topic["configs"]
+                for it in configs
                 if it["source"] == 1 and not LOCAL.search(it["name"])
             }
-            for topic in told["results"]
+            for topic, configs in self.describe(2, names).items()
         }
+
+    def configs_for(self, mirror, names):
+        """Like `configs`, plus inherited retention that the mirror's brokers (4) do not set."""
+        explicit = {it["name"] for it in mirror.describe(4, [""])[""]}
+        wanted = self.configs(names)
+        for topic, configs in self.describe(2, names).items():
+            inherited = inherited_retention(configs).items()
+            wanted[topic] |= {key: it for key, it in inherited if f"log.{key}" not in explicit}
+        return wanted
 
     def delete(self, names):
         for name in names:

@@ -74,7 +74,7 @@ def follow(own, peer, maker):
 def take_configs(own, peer):
     """MirrorMaker would also copy what a topic only inherits, and settings would lose their say."""
     names = own.selected.keys() & peer.selected.keys()
-    wanted = peer.configs(names)
+    wanted = peer.configs_for(own, names)
     for name, values in own.configs(names).items():
         if values != wanted[name]:
             changes = [
@@ -165,7 +165,7 @@ class Worker:
             return self.copy(self.own, self.peer)
         except Diverged as error:
             self.maker.stop()
-            return {"flow": "Diverged", "message": f"{error}: seed this mirror anew"}
+            return {"flow": "Diverged", "message": f"{error}. Back up the mirror before a reseed."}
         except (OSError, Refused, Overtaken, Unfit) as error:
             if monotonic() > self.reached_at + UNREACHABLE_SECONDS:
                 self.maker.stop(1)
@@ -189,9 +189,9 @@ class Worker:
             self.continuity = Continuity(peer, connector, excluded)
         try:
             return self.continuity.verify(own)
-        except RolledBack as topic:
+        except RolledBack as loss:
             self.maker.stop(0)
-            own.write({DIVERGED: f"the peer has lost records of topic {topic}"})
+            own.write({DIVERGED: str(loss)})
             raise Diverged(own.noted(DIVERGED)) from None
 
     def copy(self, own, peer):

@@ -9,15 +9,17 @@ import re
 import subprocess
 from functools import lru_cache
 from shutil import copytree, rmtree
+from time import time
 
 from kafka import DATA, INTERNAL, LATEST, Refused, by_topic
 from replicas import DEFAULT, record
-from sdk import pending
+from sdk import pending, warn
 from stream import HEAD, TRANSACTIONAL, Head, Unfit, frames, head
 
 # One folder is renamed to the next. The last stays, empty, and says that the data is Kafka's.
 ARRIVING, WAITING, LOADED = "/data/restore", "/data/restored", "/data/loaded"
 SEGMENT_BYTES = 128 << 20
+DEFAULT_RETENTION = 7 * 24 * 3600 * 1000  # Kafka's, in milliseconds
 
 
 def times(one, other):
@@ -117,6 +119,8 @@ def receive(file):
             log = Log(f"{ARRIVING}/{folder}", it["start"])
         elif kind == b"B":
             log.add(it)
+            if (timestamp := head(it).newest) > 0:
+                topics[-1]["oldest"] = min(timestamp, topics[-1].get("oldest", timestamp))
         elif kind == b"E":
             topics[-1]["logs"][folder] = log.close(it["end"])
         elif kind == b"G":
@@ -142,7 +146,23 @@ def create(client, name, partitions, configs):
     client.call("CreateTopics", topics=[topic], timeout=20000, check=False)
 
 
-def load_topics(client, topics, overrides):
+def restored_configs(topic, settings):
+    """The topic's own configuration, and the source's retention unless this Database sets one."""
+    inherited = topic.get("inherited", {}).items()
+    configs = {key: value for key, value in inherited if settings[f"log.{key}"] is None}
+    keep = {"retention.ms": "-1"} if settings["restore.keepExpired"] else {}
+    return configs | topic["configs"] | keep
+
+
+def has_expired_records(topic, settings):
+    configs = restored_configs(topic, settings)
+    policy = configs.get("cleanup.policy", settings["log.cleanup.policy"] or "delete")
+    retention = int(configs.get("retention.ms", settings["log.retention.ms"] or DEFAULT_RETENTION))
+    now = time() * 1000
+    return "delete" in policy and 0 <= retention < now - topic.get("oldest", now)
+
+
+def load_topics(client, topics, settings):
     known = client.topics()
     for topic in (it for it in topics if it["name"] not in known):
         # Links take no room, and leave the files for a new attempt.
@@ -150,7 +170,7 @@ def load_topics(client, topics, overrides):
             remove(f"{WAITING}/next")
             copytree(f"{WAITING}/{folder}", f"{WAITING}/next", copy_function=os.link)
             os.rename(f"{WAITING}/next", f"{DATA}/{folder}")
-        create(client, topic["name"], topic["partitions"], topic["configs"] | overrides)
+        create(client, topic["name"], topic["partitions"], restored_configs(topic, settings))
     logs = {folder: log for topic in topics for folder, log in topic["logs"].items()}
     # The broker writes this file when it has read a log. Until then a question would block it.
     if left := sum(not os.path.exists(f"{DATA}/{it}/partition.metadata") for it in logs):
@@ -186,9 +206,13 @@ def load(client, settings):
             raise Unfit("the restored data is gone from the volume: restore anew")
         with open(f"{WAITING}/plan.json", encoding="utf-8") as file:
             plan = json.load(file)
-        keep = {"retention.ms": "-1"} if settings["restore.keepExpired"] else {}
+        if expired := [it["name"] for it in plan["topics"] if has_expired_records(it, settings)]:
+            warn(
+                f"Retention will delete old restored records from {len(expired)} topics, such as "
+                f"{expired[0]}. To keep them, restore again with restore.keepExpired: true."
+            )
         try:
-            load_topics(client, plan["topics"], keep)
+            load_topics(client, plan["topics"], settings)
             load_groups(client, plan["groups"], settings["offsets.topic.num.partitions"])
         except Refused as error:
             # No partition, leader, coordinator or broker yet; or the topic is there already.
