@@ -21,8 +21,7 @@ fn members_heal_by_themselves() -> Result<()> {
             database: &database,
             last: Cell::new(50),
         };
-        let can_happen = |what: &str| what != DAMAGE || profile.damage.is_some();
-        for (what, misfortune) in MISFORTUNES.iter().filter(|it| can_happen(it.0)) {
+        for (what, misfortune) in MISFORTUNES {
             let start = Instant::now();
             let heal = || {
                 misfortune(&scene, &database, &records)?;
@@ -61,13 +60,10 @@ impl Records<'_> {
 
 type Misfortune = fn(&Scene, &Database, &Records<'_>) -> Result<()>;
 
-const DAMAGE: &str = "a member's data was damaged";
-
 const MISFORTUNES: &[(&str, Misfortune)] = &[
     ("a member's engine hung", hang),
     ("a member's engine was killed", kill),
     ("a member's memory was full", fill_memory),
-    (DAMAGE, damage),
     ("a member's volume was full", fill_volume),
     ("a member's node was drained", drain),
     ("a member's node was cut off for a minute", cut_off),
@@ -103,13 +99,6 @@ fn fill_memory(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
             sleep 0.05
         done >/dev/null 2>&1";
     restart_by(database, &victim(database)?, act)
-}
-
-/// The damaged data is set aside, and the member gets a new copy.
-fn damage(_: &Scene, database: &Database, _: &Records<'_>) -> Result<()> {
-    let damage = database.profile.damage.as_deref().context("no damage")?;
-    let act = format!("{damage} && kill -KILL $engine");
-    restart_by(database, &victim(database)?, &act)
 }
 
 /// Others go on, and the full one comes back when it has room.

@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{backlot, profiles, scene};
 use backlot_e2e::database::Database;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[test]
 fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
@@ -56,6 +56,7 @@ fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
             uids("pods")?.is_empty() && run("status")?.contains("no pod"),
             "a member runs"
         );
+        replace_peer_key(&database)?;
         run("start")?;
         database.wait_ready(profile.members)?;
         database.write(last + 1, last + 10)?;
@@ -64,6 +65,19 @@ fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
         println!("{}", run("status")?);
         ensure!(backlot(&["explain", &profile.class])?.contains("DEFAULT"));
         scene.clean_up()?;
+    }
+    Ok(())
+}
+
+/// Follows "Replace the peer key" in docs/rotation.md.
+fn replace_peer_key(database: &Database) -> Result<()> {
+    let kubectl = &database.kubectl;
+    let secret = kubectl.get("secret", "db-cluster")?.context("no Secret")?;
+    for key in ["secret.peer", "secret.cookie"] {
+        if secret["data"][key].is_string() {
+            let patch = json!({"stringData": {key: "0123456789abcdef".repeat(4)}}).to_string();
+            kubectl.run(&["patch", "secret", "db-cluster", "-p", &patch])?;
+        }
     }
     Ok(())
 }

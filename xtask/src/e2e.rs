@@ -57,12 +57,14 @@ pub fn scope(scenario: &str) -> Scope {
         "connections_are_encrypted" | "credentials_are_rotated" => {
             PerEngine(|it| it.script("once").is_some())
         }
+        "corrupt_member" => PerEngine(|it| it.damage.is_some()),
         "cpu_saturation" => PerEngine(|it| it.script("saturate").is_some()),
         "leader_dies" => PerEngine(|it| it.offers.has_leader),
         "leader_is_cut_off" => PerEngine(|it| it.script("session").is_some()),
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
         "log_archive" => PerEngine(|it| it.script("archive").is_some()),
         "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
+        "stuck_engine" => PerEngine(|it| it.script("block").is_some()),
         "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
         _ => PerEngine(|_| true),
     }

@@ -33,6 +33,9 @@ pub enum ToKeeper {
         /// File of the volume's lock, which is held as long as anything of the engine lives.
         #[serde(default)]
         lock: Option<PathBuf>,
+        /// Texts to look for in the output.
+        #[serde(default)]
+        corruption_messages: Vec<String>,
     },
     /// Signal the engine's main process.
     Signal {
@@ -128,6 +131,9 @@ pub struct Ended {
     pub at: i64,
     /// Last lines of output.
     pub output_tail: String,
+    /// Whether the output contained one of the start's `corruption_messages`.
+    #[serde(default)]
+    pub reported_corruption: bool,
 }
 
 /// A message as a line.

@@ -381,6 +381,13 @@ impl Participant {
         }
     }
 
+    /// Whether this member's data cannot follow the leader, which does not permit a rebuild yet.
+    #[must_use]
+    pub fn awaits_rebuild(&self) -> bool {
+        let awaits = |heard: &Heartbeat| !heard.rebuild && self.diverges(heard) == Some(true);
+        self.is_fenced() && self.heard.as_ref().is_some_and(awaits)
+    }
+
     fn is_too_far_behind(&self, heard: &Heartbeat) -> bool {
         self.engine.too_far_behind == Some(heard.register.term)
     }

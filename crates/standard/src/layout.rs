@@ -8,6 +8,8 @@ pub const AGENT_BINARY: &str = "/backlot/agent/backlot-agent";
 /// The member's TLS identity, projected from the database's Secret: `ca.crt`, `tls.crt`, `tls.key`
 /// (PEM).
 pub const IDENTITY_DIR: &str = "/backlot/identity";
+/// Optional file in [`IDENTITY_DIR`] with the Kubernetes cluster's CA bundle, which identifies that cluster.
+pub const KUBERNETES_CA: &str = "kubernetes-ca.crt";
 /// Generated credentials, projected from the database's Secret: `<name>/current` and, during a
 /// rotation, `next`, `previous`.
 pub const CREDENTIALS_DIR: &str = "/backlot/credentials";

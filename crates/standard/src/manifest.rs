@@ -396,16 +396,22 @@ pub enum Grow {
 }
 
 /// Limits of a start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Startup {
     /// Seconds after which an engine that answers no `health` is stopped and started again.
     pub max_seconds: u32,
+    /// Texts that the engine prints when it cannot start because its data is corrupt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub corruption_messages: Vec<String>,
 }
 
 impl Default for Startup {
     fn default() -> Self {
-        Self { max_seconds: 300 }
+        Self {
+            max_seconds: 300,
+            corruption_messages: vec![],
+        }
     }
 }
 

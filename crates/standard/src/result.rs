@@ -312,6 +312,9 @@ pub struct HealthOutput {
     /// One line for people.
     #[serde(default)]
     pub message: String,
+    /// With `stuck`: the seconds since the engine last served a client, if the image knows them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stuck_seconds: Option<u32>,
 }
 
 /// Health of the engine's process.

@@ -136,6 +136,7 @@ spec:
           {{- end }}
           (has(volume.projected) &&
             volume.projected.sources.all(source, has(source.secret) ||
+              source.?configMap.?name.orValue('') == 'kube-root-ca.crt' ||
               {{- range $types }}
               has(source.{{ . }}) ||
               {{- end }}

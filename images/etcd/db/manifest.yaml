@@ -57,7 +57,9 @@ upgrade:
       why: When all members run 3.5 the cluster raises its version by itself, and 3.4 refuses it.
   forbids: [membership]
 # A restarted member opens its client port only when it has found a quorum.
-startup: {maxSeconds: 900}
+startup:
+  maxSeconds: 900
+  corruptionMessages: ["crc mismatch", "wal: max entry size limit exceeded", "invalid database"]
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 security: {uid: 10001}
 # Secrets: the hashes of the users' passwords.

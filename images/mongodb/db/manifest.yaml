@@ -46,7 +46,9 @@ accounts:
 refusals:
   authorization: [not authorized]
   certificate: [certificate verify failed]
-startup: {maxSeconds: 3600}
+startup:
+  maxSeconds: 3600
+  corruptionMessages: [".wt: fatal read error", WT_TRY_SALVAGE]
 poll: {seconds: 15} # with TLS, more often would take over 1 % of a slow core
 security: {uid: 10001, scratch: [/tmp]}
 backup:

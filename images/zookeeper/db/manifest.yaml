@@ -48,7 +48,9 @@ tls:
 refusals:
   certificate: [certificate verify failed]
 # A member that waits for a majority is not up: only a wedged start is worth a restart.
-startup: {maxSeconds: 3600}
+startup:
+  maxSeconds: 3600
+  corruptionMessages: [CRC check failed, has invalid magic number, Not able to find valid snap]
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
 security: {uid: 10001}
 # Secrets: ACLs hold the hashes of applications' `digest` identities.

@@ -85,6 +85,7 @@ impl Engine {
             signal,
             at: log::unix_seconds(),
             output_tail: String::new(),
+            reported_corruption: false,
         });
     }
 }
@@ -96,6 +97,10 @@ pub struct Output {
     line: Vec<u8>,
     tail: VecDeque<u8>,
     waiting: VecDeque<u8>,
+    /// Texts to look for. The tail is too short for that, because a backtrace often follows them.
+    pub corruption_messages: Vec<String>,
+    /// Whether this run of the engine has printed one of them.
+    pub reported_corruption: bool,
 }
 
 impl Output {
@@ -103,6 +108,7 @@ impl Output {
         set_nonblocking(&pipe)?;
         self.pipe = Some(std::fs::File::from(pipe));
         self.tail.clear();
+        self.reported_corruption = false;
         Ok(())
     }
 
@@ -189,13 +195,11 @@ impl Output {
         if self.line.is_empty() {
             return;
         }
+        let line = String::from_utf8_lossy(&self.line);
+        let mut messages = self.corruption_messages.iter();
+        self.reported_corruption |= messages.any(|text| !text.is_empty() && line.contains(text));
         let mut fields = Map::new();
-        fields.insert(
-            "message".into(),
-            String::from_utf8_lossy(&self.line)
-                .trim_end_matches('\r')
-                .into(),
-        );
+        fields.insert("message".into(), line.trim_end_matches('\r').into());
         if partial {
             fields.insert("partial".into(), true.into());
         }

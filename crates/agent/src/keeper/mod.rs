@@ -261,6 +261,7 @@ impl<'a> Keeper<'a> {
             return;
         };
         ended.output_tail = self.output.take_tail();
+        ended.reported_corruption = self.output.reported_corruption;
         self.hello.engine = None;
         self.hello.last_exit = Some(ended.clone());
         self.tell_pilot(&ToPilot::Exited(ended));
@@ -299,7 +300,13 @@ impl<'a> Keeper<'a> {
                     pilot.send(&ToPilot::Pong { number });
                 }
             }
-            ToKeeper::Start { argv, env, lock } => {
+            ToKeeper::Start {
+                argv,
+                env,
+                lock,
+                corruption_messages,
+            } => {
+                self.output.corruption_messages = corruption_messages;
                 self.start_engine(&argv, &env, lock.as_deref());
             }
             ToKeeper::Signal { signal } => {

@@ -360,8 +360,8 @@ fn read_own<T: Default + DeserializeOwned>(ours: bool, directory: &Path, name: &
     ours.then(read).flatten().unwrap_or_default()
 }
 
-/// Claims the volume and loads its view. A copy from another namespace gets no view, so nothing starts until the
-/// operator has sent the new addresses.
+/// Claims the volume and loads its view. A copy from another namespace or Kubernetes cluster gets no view, so nothing
+/// starts until the operator has sent the new addresses.
 fn open_volume(
     directory: &Path,
     is_volume: bool,
@@ -374,6 +374,7 @@ fn open_volume(
         _ if !volume.is_own() => (volume, None),
         Some(_) if relocatable => (volume, None),
         Some(namespace) => (Volume::copied_from(&namespace), None),
+        None if !view::discard_if_moved(directory, &identity.directory) => (volume, None),
         None => (
             volume,
             view::load(directory, &identity.ca_keys, &member.cluster_uid),
@@ -435,7 +436,7 @@ fn load_state(
         config_error: None,
         last_good,
         blocked: None,
-        no_vote: None,
+        election_blocked: None,
         orders: std::collections::VecDeque::new(),
         rejected: None,
         held: ours && directory.join(marks::HELD).exists(),

@@ -123,7 +123,7 @@ impl Pilot {
             blocked: state
                 .volume_stall()
                 .or_else(|| state.blocked.clone())
-                .or_else(|| state.no_vote.clone()),
+                .or_else(|| state.election_blocked.clone()),
             warnings: state.warnings.current(),
             operations: self.recent_operations(),
         }

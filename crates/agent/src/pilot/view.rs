@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use backlot_member::view::{Refusal, check_namespace, compare, read};
+use backlot_standard::layout::KUBERNETES_CA;
 use backlot_standard::view::{ClusterView, SignedView};
 use base64::Engine as _;
 use ring::signature::{ED25519, UnparsedPublicKey};
@@ -59,6 +60,26 @@ pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
     let view: ClusterView = serde_json::from_str(&signed.payload).ok()?;
     check_namespace(&view, member.namespace.as_deref()).err()?;
     view.namespace
+}
+
+/// Removes a view that was stored in another Kubernetes cluster, because its addresses are those of the original
+/// members. Returns false if such a view could not be removed.
+pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
+    let Ok(current) = std::fs::read(identity.join(KUBERNETES_CA)) else {
+        return true;
+    };
+    match std::fs::read(state.join(KUBERNETES_CA)) {
+        Ok(stored) if stored == current => return true,
+        Ok(_) if state.join(FILE).exists() && std::fs::remove_file(state.join(FILE)).is_err() => {
+            return false;
+        }
+        _ => {}
+    }
+    if let Err(error) = disk::replace(&state.join(KUBERNETES_CA), &current) {
+        let message = "cannot record the Kubernetes cluster on the volume";
+        log::event(Level::Warn, message, &[("error", &error)]);
+    }
+    true
 }
 
 fn verify(signed: SignedView, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Result<Held, Refusal> {

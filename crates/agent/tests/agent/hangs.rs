@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use backlot_standard::operation::Act;
 use backlot_standard::request::MemberState;
+use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
@@ -139,6 +140,22 @@ fn a_leader_with_a_stalled_volume_is_replaced() {
 }
 
 #[test]
+fn followers_report_that_their_rebuild_is_delayed() {
+    let group = Group::start();
+    let leader = group.wait_for_leader(None);
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for follower in followers {
+        group.members[follower].behave("follow", "exit 22");
+    }
+    for follower in followers {
+        kill(group.members[follower].engine().unwrap(), Signal::SIGKILL).unwrap();
+    }
+    for follower in followers {
+        group.members[follower].wait_blocked("WaitingForRebuild");
+    }
+}
+
+#[test]
 fn no_engine_is_killed_when_all_volumes_stall() {
     let group = group(3);
     let leader = &group.members[group.wait_for_leader(None)];
@@ -147,6 +164,39 @@ fn no_engine_is_killed_when_all_volumes_stall() {
     outlast_timeout();
     assert!(takes_writes(leader));
     assert!(!leader.status().health.unwrap().ready);
+}
+
+#[test]
+fn the_only_member_is_restarted_if_it_stays_stuck() {
+    let mut group = group(1);
+    group.hang_timeout_seconds = Some(1);
+    group.show(MemberState::Joined);
+    let member = &group.members[0];
+    report(member, "stuck");
+    member.wait("a kill", || {
+        member.log().contains("it cannot serve any client")
+    });
+}
+
+#[test]
+fn a_follower_that_reports_corruption_at_every_start_gets_a_new_copy() {
+    let mut group = Group::start();
+    let follower = (group.wait_for_leader(None) + 1) % 3;
+    let member = &mut group.members[follower];
+    member.kill();
+    member.edit_manifest(
+        "maxSeconds: 20",
+        "maxSeconds: 20, corruptionMessages: [bad checksum]",
+    );
+    member.behave(
+        "engine",
+        "[ -e $root/copied ] || { echo bad checksum; seq 1000; exit 1; }",
+    );
+    std::fs::remove_file(member.path("run/db/up")).unwrap();
+    member.behave("clone", ": >$DB_ROOT/copied");
+    member.start();
+    member.wait("a new copy", || member.path("copied").exists());
+    member.wait_phase(EnginePhase::Running);
 }
 
 #[test]

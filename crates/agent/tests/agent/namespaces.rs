@@ -73,3 +73,25 @@ fn a_copy_at_the_address_of_a_member_does_not_vote() {
     group.members[2].start();
     group.wait_for_leader(Some(0));
 }
+
+#[test]
+fn a_copy_in_another_kubernetes_cluster_does_not_use_the_stored_addresses() {
+    let mut member = TestMember::usual();
+    let kubernetes_ca = member.path("backlot/identity/kubernetes-ca.crt");
+    std::fs::write(&kubernetes_ca, "east").unwrap();
+    member.start_founded();
+    std::fs::write(&kubernetes_ca, "west").unwrap();
+    for _ in 0..2 {
+        member.kill();
+        member.start();
+        member.wait_blocked("WaitingForView");
+        assert_eq!(member.status().engine.starts, 0);
+    }
+    member.show(&view_of("shop", 1));
+    member.wait_phase(EnginePhase::Running);
+
+    // The new view is valid here, so a restart needs no operator.
+    member.kill();
+    member.start();
+    member.wait_phase(EnginePhase::Running);
+}

@@ -288,6 +288,8 @@ fn volumes(wanted: &Wanted, component: &WantedComponent, member: &str) -> Vec<Va
             item("ca.crt".into(), "ca.crt".into()),
             item(format!("{member}.crt"), "tls.crt".into()),
             item(format!("{member}.key"), "tls.key".into()),
+        ]}}, {"configMap": {"name": "kube-root-ca.crt", "optional": true, "items": [
+            item("ca.crt".into(), layout::KUBERNETES_CA.into()),
         ]}}]}}),
         credentials,
         json!({"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "64Mi"}}),

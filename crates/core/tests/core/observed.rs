@@ -160,6 +160,7 @@ impl Member {
                 cluster: ClusterHealth::Ok,
                 reasons: vec![],
                 message: String::new(),
+                stuck_seconds: None,
             }),
             config: ConfigStatus {
                 applied_generation: Some(1),

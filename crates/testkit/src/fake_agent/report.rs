@@ -60,6 +60,7 @@ impl State {
             cluster: verdict,
             reasons,
             message: String::new(),
+            stuck_seconds: None,
         })
     }
 

@@ -51,7 +51,8 @@ pub struct Identity {
     pub authorities: Vec<u8>,
     verifier: Arc<AnyDate>,
     files: Vec<FileState>,
-    directory: PathBuf,
+    /// The directory of the projected files.
+    pub directory: PathBuf,
     namespace: Option<String>,
 }
 

@@ -76,7 +76,7 @@ pub async fn run(pilot: Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     log::event(Level::Error, message, &[("error", &ended)]);
     pilot.update(|state| {
         state.election = Some(Order::Fence);
-        state.no_vote = matches!(ended, StateError::Lost(_)).then(|| Blocked {
+        state.election_blocked = matches!(ended, StateError::Lost(_)).then(|| Blocked {
             reason: "ElectionStateLost".to_owned(),
             message: ended.to_string(),
         });
@@ -91,7 +91,7 @@ pub async fn run(pilot: Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
         );
         log::event(Level::Error, &message, &[]);
         pilot.update(|state| {
-            if let Some(blocked) = &mut state.no_vote {
+            if let Some(blocked) = &mut state.election_blocked {
                 blocked.message = message;
             }
         });
@@ -352,6 +352,29 @@ impl Elector {
         Ok(())
     }
 
+    /// Why this member can neither lead nor follow.
+    fn blocked(&self) -> Option<Blocked> {
+        let (reason, message) = if self.participant.is_history_replaced() {
+            (
+                "HistoryReplaced",
+                "a recovery has replaced this member's data, so it cannot vote or lead. Bring the last \
+                 leader back, or create an Operation with spec.recoverQuorum.member",
+            )
+        } else if self.participant.awaits_rebuild() {
+            (
+                "WaitingForRebuild",
+                "this member's data cannot follow the leader and will be rebuilt automatically. \
+                 Without a healthy majority, rebuilds are delayed and run one at a time",
+            )
+        } else {
+            return None;
+        };
+        Some(Blocked {
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+        })
+    }
+
     /// Shows the others in this process what was decided.
     fn publish(&self) {
         let (_, order) = self.participant.order();
@@ -364,18 +387,13 @@ impl Elector {
                 Durability::Quorum => DurabilityLevel::Quorum,
                 Durability::Async => DurabilityLevel::Async,
             });
-        let no_vote = self.participant.is_history_replaced().then(|| Blocked {
-            reason: "HistoryReplaced".to_owned(),
-            message: "a recovery has replaced this member's data, so it cannot vote or lead. Bring the last \
-                      leader back, or create an Operation with spec.recoverQuorum.member"
-                .to_owned(),
-        });
+        let blocked = self.blocked();
         let is_news = {
             let state = self.pilot.state.borrow();
             let known = (state.election.as_ref(), &state.register, state.leads);
             known != (Some(order), &register, leads)
                 || state.promises != promises
-                || state.no_vote != no_vote
+                || state.election_blocked != blocked
         };
         if !is_news {
             return;
@@ -388,7 +406,7 @@ impl Elector {
                 state.ordered_at = Some(Instant::now());
             }
             state.election = Some(order.clone());
-            (state.register, state.no_vote) = (register, no_vote);
+            (state.register, state.election_blocked) = (register, blocked);
             (state.leads, state.promises) = (leads, promises);
         });
     }

@@ -246,6 +246,8 @@ fn log_end(exit: &EngineExit, planned: bool) {
 fn note_end(pilot: &Rc<Pilot>, ended: Ended) {
     let planned = pilot.state.borrow().engine.stopping;
     let was_up = pilot.state.borrow().session.up;
+    // Once the engine serves clients, its output can quote their input.
+    let is_corrupt = ended.reported_corruption && !was_up && !planned;
     let exit = report_end(ended, was_up, &pilot.settings.paths);
     log_end(&exit, planned);
     let failed_start = pilot.update(|state| {
@@ -258,6 +260,11 @@ fn note_end(pilot: &Rc<Pilot>, ended: Ended) {
         engine.since = None;
         (engine.hung_polls, engine.hung_since, engine.silent_polls) = (0, None, 0);
         engine.symptom = None;
+        engine.corrupt_starts = if is_corrupt {
+            engine.corrupt_starts + 1
+        } else {
+            0
+        };
         engine.last_exit = Some(exit.clone());
         // A stop because it was unwell was planned by us, but is a failure all the same.
         let unwell = engine.unwell.take().filter(|why| *why != DEPOSED);
@@ -337,7 +344,16 @@ impl Pilot {
         let (answer, waiting) = oneshot::channel();
         *self.keeper.start.borrow_mut() = Some(answer);
         let lock = self.lock();
-        self.keeper.send(ToKeeper::Start { argv, env, lock });
+        let startup = self.image.as_ref().map(|it| &it.manifest.startup);
+        let corruption_messages = startup
+            .map(|it| it.corruption_messages.clone())
+            .unwrap_or_default();
+        self.keeper.send(ToKeeper::Start {
+            argv,
+            env,
+            lock,
+            corruption_messages,
+        });
         waiting
             .await
             .unwrap_or_else(|_| Err("the keeper gave no answer".to_owned()))

@@ -33,6 +33,8 @@ pub const HUNG: &str = "its health said hung three times";
 const HUNG_SECONDS: u32 = 5;
 /// Pause before a pending `clone` is called again when it names none.
 const CLONE_SECONDS: u64 = 2;
+/// An engine gets several starts to repair its data itself.
+const CORRUPT_STARTS: u32 = 3;
 
 impl Pilot {
     /// Asks what the volume holds. Without the verb the agent's own mark tells.
@@ -57,11 +59,22 @@ impl Pilot {
         } else {
             Ok(DataState::Fresh)
         };
+        let state = state.map(|data| match data {
+            DataState::Existing if self.fails_on_corrupt_data() => DataState::Unreadable,
+            data => data,
+        });
         if state == Ok(DataState::Unreadable) {
             // It may be a copy of the present leader's, and needs another one all the same.
             self.note_copy(None).await;
         }
         self.finish_step(Verb::Prepare, state.map(Some));
+    }
+
+    /// Whether to give up on the data. A single member keeps trying, because no other member can rebuild it.
+    fn fails_on_corrupt_data(&self) -> bool {
+        let state = self.state.borrow();
+        state.engine.corrupt_starts >= CORRUPT_STARTS
+            && !state.group_peers(&self.member.id).is_empty()
     }
 
     /// Fills the volume from another member.
@@ -96,6 +109,8 @@ impl Pilot {
                     self.note_copy(Some(term)).await;
                 }
                 self.mark(STARTED).await;
+                // Earlier crashes are no evidence against the new copy.
+                self.update(|state| state.engine.corrupt_starts = 0);
                 self.finish_step(Verb::Clone, Ok(Some(DataState::Existing)));
             }
             Exit::Pending | Exit::Later | Exit::Busy => {

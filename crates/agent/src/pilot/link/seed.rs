@@ -72,9 +72,17 @@ impl Pilot {
                 .is_some_and(|it| it.lease_milliseconds.is_some());
         });
         let is_lost = |blocked: &&Blocked| blocked.reason == "ElectionStateLost";
-        self.until(|state| !state.link.refounds || state.no_vote.iter().any(|it| is_lost(&it)))
-            .await;
-        if let Some(blocked) = self.state.borrow().no_vote.as_ref().filter(is_lost) {
+        self.until(|state| {
+            !state.link.refounds || state.election_blocked.iter().any(|it| is_lost(&it))
+        })
+        .await;
+        if let Some(blocked) = self
+            .state
+            .borrow()
+            .election_blocked
+            .as_ref()
+            .filter(is_lost)
+        {
             return Err(blocked.message.clone());
         }
         let (path, bytes) = (self.state_directory.join(SEEDED), serde_json::to_vec(&seed));

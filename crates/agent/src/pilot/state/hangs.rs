@@ -96,6 +96,7 @@ impl State {
                 cluster: ClusterHealth::Unknown,
                 reasons: vec![stall.reason],
                 message: stall.message,
+                stuck_seconds: None,
             });
         }
         let mut health = answer?.clone();

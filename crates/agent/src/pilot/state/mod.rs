@@ -121,8 +121,8 @@ pub struct State {
     pub last_good: LastGood,
     /// What keeps the lifecycle from going on.
     pub blocked: Option<Blocked>,
-    /// Why this member takes no part in elections, for good.
-    pub no_vote: Option<Blocked>,
+    /// Why the election lets this member neither lead nor follow.
+    pub election_blocked: Option<Blocked>,
     /// Orders that are not done, oldest first.
     pub orders: VecDeque<PendingOrder>,
     /// Why `post-start` found the data to be somebody else's.
@@ -203,6 +203,8 @@ pub struct Engine {
     pub position_wanted: bool,
     /// Unplanned ends in a row.
     pub crashes: u32,
+    /// Consecutive starts that failed with one of `startup.corruptionMessages`.
+    pub corrupt_starts: u32,
     /// Starts in this run of the container.
     pub starts: u32,
     /// Unix seconds of the last start.

@@ -1,6 +1,6 @@
 //! Distinguishes a busy engine from a hanging one, and kills a hanging one so that other members take over.
 //!
-//! Invariant: nothing here kills the engine of a group's only member.
+//! Invariant: a group's only member is killed only after it has been stuck for [`SINGLE_MEMBER_TIMEOUTS`].
 
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,8 @@ use crate::protocol::ToKeeper;
 pub const PATH: &str = "/v1/can-take-over";
 /// After this many hang timeouts without one answer, a busy engine is assumed to be in an endless loop.
 const BUSY_TIMEOUTS: u32 = 30;
+/// No other member can take over from a single one, so its work gets this many hang timeouts to finish.
+const SINGLE_MEMBER_TIMEOUTS: u32 = 10;
 /// How often the engine's threads are sampled. It is busy if at most one sample finds all of them idle.
 const SAMPLES: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(40);
@@ -32,7 +34,7 @@ pub async fn assess(pilot: &Pilot, starts: u32, health: Option<&HealthOutput>) {
         Some(ProcessHealth::Up | ProcessHealth::Starting | ProcessHealth::Hung) => None,
         None => Some(Symptom::Silent),
     };
-    let (lasted, timeout, leads) = {
+    let (lasted, timeout, leads, is_single) = {
         let mut state = pilot.state.borrow_mut();
         if state.engine.running.is_none_or(|it| it.starts != starts) {
             return;
@@ -41,21 +43,32 @@ pub async fn assess(pilot: &Pilot, starts: u32, health: Option<&HealthOutput>) {
             .engine
             .symptom
             .filter(|(earlier, _)| Some(*earlier) == symptom);
-        let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
+        let since =
+            unchanged.map_or_else(|| onset(health, state.hang_timeout()), |(_, since)| since);
         state.engine.symptom = symptom.map(|symptom| (symptom, since));
         // A starting engine may be busy or silent until the startup timeout, but waiting does not help a stuck one.
         let is_stuck = symptom == Some(Symptom::Stuck) && !state.engine.stopping;
         // The volume probe handles stalled volumes.
-        if !(state.is_running() || is_stuck)
-            || !state.stalled_volumes.is_empty()
-            || state.group_peers(&pilot.member.id).is_empty()
-        {
+        if !(state.is_running() || is_stuck) || !state.stalled_volumes.is_empty() {
             return;
         }
-        (since.elapsed(), state.hang_timeout(), state.leads)
+        let is_single = state.group_peers(&pilot.member.id).is_empty();
+        (
+            since.elapsed(),
+            state.hang_timeout(),
+            state.leads,
+            is_single,
+        )
+    };
+    let stuck_limit = if is_single {
+        timeout * SINGLE_MEMBER_TIMEOUTS
+    } else {
+        // The rest of the timeout is for the election.
+        timeout * 9 / 10
     };
     let why = match symptom {
-        Some(Symptom::Stuck) if lasted >= timeout => "it cannot serve any client",
+        Some(Symptom::Stuck) if lasted >= stuck_limit => "it cannot serve any client",
+        _ if is_single => return,
         Some(Symptom::Busy) if lasted >= timeout * BUSY_TIMEOUTS => {
             "it is busy and has stopped answering"
         }
@@ -65,6 +78,13 @@ pub async fn assess(pilot: &Pilot, starts: u32, health: Option<&HealthOutput>) {
         Some(Symptom::Stuck | Symptom::Busy | Symptom::Silent) | None => return,
     };
     kill_engine(pilot, why);
+}
+
+/// When a new symptom began. The image's estimate is limited, so that a single report never causes a kill.
+fn onset(health: Option<&HealthOutput>, hang_timeout: Duration) -> Instant {
+    let seconds = health.and_then(|it| it.stuck_seconds).unwrap_or(0);
+    let age = Duration::from_secs(seconds.into()).min(hang_timeout / 2);
+    Instant::now().checked_sub(age).unwrap_or_else(Instant::now)
 }
 
 async fn is_working(pilot: &Pilot) -> bool {

@@ -305,6 +305,7 @@ async fn health(pilot: &Pilot, image: &Image) -> Result<HealthOutput, String> {
             cluster: ClusterHealth::Unknown,
             reasons: vec![],
             message: "the image has no verb health; its process runs".to_owned(),
+            stuck_seconds: None,
         });
     }
     pilot

@@ -272,6 +272,7 @@ impl World {
             cluster,
             reasons: vec![],
             message: String::new(),
+            stuck_seconds: None,
         }
     }
 

@@ -202,6 +202,12 @@ objects:
               - key: orders-0.key
                 path: tls.key
               name: orders-cluster
+          - configMap:
+              items:
+              - key: ca.crt
+                path: kubernetes-ca.crt
+              name: kube-root-ca.crt
+              optional: true
       - name: credentials
         projected:
           sources:
@@ -412,6 +418,12 @@ objects:
               - key: orders-1.key
                 path: tls.key
               name: orders-cluster
+          - configMap:
+              items:
+              - key: ca.crt
+                path: kubernetes-ca.crt
+              name: kube-root-ca.crt
+              optional: true
       - name: credentials
         projected:
           sources:
@@ -622,6 +634,12 @@ objects:
               - key: orders-2.key
                 path: tls.key
               name: orders-cluster
+          - configMap:
+              items:
+              - key: ca.crt
+                path: kubernetes-ca.crt
+              name: kube-root-ca.crt
+              optional: true
       - name: credentials
         projected:
           sources:

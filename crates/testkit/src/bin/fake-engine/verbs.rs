@@ -338,6 +338,7 @@ impl Call {
                 cluster: ClusterHealth::Unknown,
                 reasons: vec!["NotListening".to_owned()],
                 message: "the engine does not answer yet".to_owned(),
+                stuck_seconds: None,
             };
             return done(false, &output);
         };
@@ -362,6 +363,7 @@ impl Call {
             cluster,
             reasons,
             message,
+            stuck_seconds: None,
         };
         done(false, &output)
     }

@@ -1,0 +1,41 @@
+//! A member whose engine cannot start with its data is rebuilt automatically.
+
+use anyhow::{Context as _, Result};
+use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::database::{Database, LIMIT};
+use backlot_e2e::faults::restart_by;
+use backlot_e2e::kubectl::wait_for;
+
+#[test]
+fn a_corrupt_member_is_rebuilt() -> Result<()> {
+    for profile in profiles()? {
+        let Some(damage) = &profile.damage else {
+            continue;
+        };
+        let Some(fixture) = scene(&format!("corrupt-{}", profile.class))? else {
+            return Ok(());
+        };
+        let database = Database::in_use(&fixture, "db", &profile, 50)?;
+        corrupt_leader(&database, damage).with_context(|| database.story())?;
+        fixture.clean_up()?;
+    }
+    Ok(())
+}
+
+fn corrupt_leader(database: &Database, damage: &str) -> Result<()> {
+    let member = database.leader()?.context("no leader")?;
+    restart_by(
+        database,
+        &member,
+        &format!("{damage} && kill -KILL $engine"),
+    )?;
+    // Where the agents hold elections, the member may get new data under its old name.
+    if !database.has_elections()? {
+        wait_for("the member's replacement", LIMIT, || {
+            Ok((!database.members()?.contains(&member)).then_some(()))
+        })?;
+    }
+    database.wait_ready(database.profile.members)?;
+    database.write(51, 60)?;
+    database.verify(1, 60)
+}
