@@ -16,14 +16,15 @@ fn a_corrupt_member_is_rebuilt() -> Result<()> {
             return Ok(());
         };
         let database = Database::in_use(&fixture, "db", &profile, 50)?;
-        corrupt_leader(&database, damage).with_context(|| database.story())?;
+        corrupt(&database, damage).with_context(|| database.story())?;
         fixture.clean_up()?;
     }
     Ok(())
 }
 
-fn corrupt_leader(database: &Database, damage: &str) -> Result<()> {
-    let member = database.leader()?.context("no leader")?;
+fn corrupt(database: &Database, damage: &str) -> Result<()> {
+    let last = database.members()?.pop();
+    let member = database.leader()?.or(last).context("no members")?;
     restart_by(
         database,
         &member,

@@ -1,6 +1,6 @@
 """Tests the retention of restored and mirrored topics.
 
-`extra` runs it in a broker's container, while the cluster has `log.retention.ms: 2h`.
+`extra` runs it in a broker's container, while the cluster has `log.retention.ms: 10d`.
 """
 
 import os
@@ -14,11 +14,11 @@ from unittest.mock import Mock
 
 import backup
 import restore
-from journal import Cluster, batch_of
+from journal import Cluster, batch_of, outlasts_default
 from kafka import Client, Refused
 
 BROKER = int(re.search(r"node\.id=(\d+)", Path("/run/db/server.properties").read_text())[1])
-TOPIC, TWO_HOURS = "retained", {"retention.ms": "7200000"}
+TOPIC, TEN_DAYS = "retained", {"retention.ms": "864000000"}
 
 
 class PinnedClient(Client):
@@ -46,10 +46,10 @@ def delete_topic():
         sleep(0.2)
 
 
-def restored(settings, hours_later=0):
+def restored(settings, days_later=0):
     """Returns the topic's configuration, and whether the restore warned."""
     delete_topic()
-    restore.warn, restore.time = Mock(), lambda: time() + hours_later * 3600
+    restore.warn, restore.time = Mock(), lambda: time() + days_later * 86400
     restore.receive(BytesIO(saved.getvalue()))
     restore.finish()
     retry(lambda: restore.load(client, defaultdict(lambda: None, settings)))
@@ -64,8 +64,9 @@ retry(lambda: client.call("Produce", transaction=None, acks=-1, timeout=3000, to
 cluster = Cluster({"id": "retention"}, client, Client)
 
 mirror_without_settings = Mock(describe=lambda *_: {"": []})
-assert cluster.configs_for(mirror_without_settings, [TOPIC]) == {TOPIC: TWO_HOURS}
+assert cluster.configs_for(mirror_without_settings, [TOPIC]) == {TOPIC: TEN_DAYS}
 assert cluster.configs_for(cluster, [TOPIC]) == {TOPIC: {}}
+assert not outlasts_default("retention.ms", "1000") and not outlasts_default("retention.bytes", "9")
 
 catalog = [it for it in cluster.catalog()[0] if it["name"] == TOPIC], {}
 cluster.catalog, saved = lambda: catalog, BytesIO()
@@ -73,8 +74,8 @@ backup.write(cluster, saved)
 
 restore.pending, restore.record = Mock(side_effect=BlockingIOError), Mock()
 restore.ARRIVING, restore.WAITING, restore.LOADED = (f"/data/test-{it}" for it in range(3))
-assert restored({}) == (TWO_HOURS, False)
-assert restored({}, hours_later=3) == (TWO_HOURS, True)
-assert restored({"log.retention.ms": 10**9}, hours_later=3) == ({}, False)
-assert restored({"restore.keepExpired": True}, hours_later=3) == ({"retention.ms": "-1"}, False)
+assert restored({}) == (TEN_DAYS, False)
+assert restored({}, days_later=11) == (TEN_DAYS, True)
+assert restored({"log.retention.ms": 10**9}, days_later=11) == ({}, False)
+assert restored({"restore.keepExpired": True}, days_later=11) == ({"retention.ms": "-1"}, False)
 delete_topic()

@@ -14,7 +14,7 @@ from time import time
 
 from backup import Source, inherited_retention
 from kafka import EARLIEST, INTERNAL, LATEST, OF_LINKS, Refused, length, read_length
-from restore import crc
+from restore import DEFAULT_RETENTION, crc
 from stream import HEAD, Head
 
 SEEDED = "seeded"
@@ -27,6 +27,11 @@ def pattern(include):
     """Of the topics that are mirrored; the same to Python and Java."""
     names = "|".join(re.escape(it).replace(r"\*", ".*") for it in include or ["*"])
     return f"(?!(?:{'|'.join(INTERNAL)})$|{OF_LINKS})(?:{names})".replace(",", r"\x2c")
+
+
+def outlasts_default(key, value):
+    """A shorter retention is not copied: it would delete a former writer's older records."""
+    return value == "compact" or key == "retention.ms" and int(value) > DEFAULT_RETENTION
 
 
 class Cluster(Source):
@@ -86,8 +91,9 @@ class Cluster(Source):
         explicit = {it["name"] for it in mirror.describe(4, [""])[""]}
         wanted = self.configs(names)
         for topic, configs in self.describe(2, names).items():
-            inherited = inherited_retention(configs).items()
-            wanted[topic] |= {key: it for key, it in inherited if f"log.{key}" not in explicit}
+            for key, value in inherited_retention(configs).items():
+                if f"log.{key}" not in explicit and outlasts_default(key, value):
+                    wanted[topic][key] = value
         return wanted
 
     def delete(self, names):

@@ -3,17 +3,20 @@
 select ('owner:' || :'name')::name as to,
   format('%I,%I,%I', :'name', :'name' || '_a', :'name' || '_b') as from \gset
 select format('create role %I', :'to') where to_regrole(quote_ident(:'to')) is null \gexec
+comment on role :"to" is 'backlot owner';
 -- The account's own transactions could block the transfer.
 \ir end-sessions.sql
-begin;
 \ir transfer.sql
 -- The account could still write through privileges that it granted as the owner.
 select format('revoke %s from public, %s cascade', privileges, :'from') from (
     select 'insert, update, delete, truncate, trigger on ' || oid::regclass, relowner
       from pg_class where relkind in ('r', 'p', 'v', 'f')
+    union all select 'usage, update on sequence ' || oid::regclass, relowner
+      from pg_class where relkind = 'S'
+    union all select 'create on schema ' || oid::regnamespace, nspowner from pg_namespace
     union all select 'execute on routine ' || oid::regprocedure, proowner
-      from pg_proc where prosecdef) objects (privileges, owner)
-  where owner = quote_ident(:'to')::regrole \gexec
+      from pg_proc where prosecdef or prokind = 'a') objects (privileges, owner)
+  where pg_get_userbyid(owner) in (:'to', 'pg_database_owner') \gexec
 -- Its Read or Write privileges were transferred too, and must be granted again.
 alter role :"name" in database :"DBNAME" reset backlot.access;
 commit;

@@ -1,12 +1,14 @@
 -- The database :database is that of the account :name. Nobody's is taken away.
 select format('create database %I owner %I template template0', :'database', :'name')
   where :'database' not in (select datname from pg_database) \gexec
-select datdba::regrole as from, :'name' as to,
-    pg_get_userbyid(datdba) = ('owner:' || :'name')::name as was_revoked
-  from pg_database where datname = :'database' \gset
+-- Takes back what a revocation has transferred, also if that was interrupted.
+select holder as from, :'name' as to, coalesce(datdba = holder or pg_get_userbyid(datdba) = :'name'
+    and exists (select from pg_shdepend where (dbid, refobjid) = (pg_database.oid, holder)
+      and classid = 'pg_class'::regclass), false) as was_revoked
+  from pg_database, to_regrole(quote_ident('owner:' || :'name')) holder
+  where datname = :'database' \gset
 \if :was_revoked
 \connect :"database"
-begin;
 \ir transfer.sql
 commit;
 \endif

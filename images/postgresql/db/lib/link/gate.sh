@@ -32,15 +32,23 @@ report_rollback() {
 # segment_name POSITION: the WAL file that contains this byte position.
 segment_name() { printf %08X "$timeline" $(($1 >> 32)) $(($1 % (1 << 32) / segment)); }
 
+# has_same_wal FILE: after a timeline switch, only the parent timeline's file may be complete.
+has_same_wal() {
+  for file in /data/db/pg_wal/????????"${name#????????}"*; do
+    ! cmp -s -n "$length" "$file" "$1" || return 0
+  done
+  return 1
+}
+
 # Compares the replayed part of the current segment with the source's. Ends the verb if it differs.
 verify_source() {
   ! grep -qsxF "$token" /run/db/link.rolled-back || report_rollback
-  name=$(segment_name "$replayed") length=$((replayed % segment)) copy=/data/link.verify code=0
-  [ "$length" != 0 ] && [ -e "/data/db/pg_wal/$name" ] || return 0
-  last=$(printf %X/%X $((replayed >> 32)) $((replayed % (1 << 32) - 1)))
+  last=$((replayed - 1)) copy=/data/link.verify code=0
+  name=$(segment_name $last) length=$((last % segment + 1))
+  last=$(printf %X/%X $((last >> 32)) $((last % (1 << 32))))
   rm -rf $copy && mkdir $copy && : > "$copy/$name.partial"
   timeout 4 pg_receivewal -d "$PEER" -D $copy -n --no-sync -E "$last" 2> errors || code=$?
-  [ $code != 0 ] || cmp -s -n "$length" "/data/db/pg_wal/$name" "$copy/$name"* || code=differs
+  [ $code != 0 ] || has_same_wal "$copy/$name"* || code=differs
   rm -rf $copy
   case $code:$(cat errors) in
     differs:*) report_rollback ;;
