@@ -77,19 +77,21 @@ def transactions(log):
 
 
 def spans(after, last, sessions):
-    """By open log, from where to where it has these transactions; and the sessions after them."""
-    logs, found, sessions = numbered("log"), {}, set(sessions)
+    """The [log, start, end] ranges that hold these transactions, and the sessions after them."""
+    logs, found, sessions = numbered("log"), [], set(sessions)
     if after == last:
         return found, sessions
     first = max((zxid for zxid, _ in logs if zxid <= after), default=0)
     for log in [open(path, "rb") for zxid, path in logs if zxid >= first]:
         for start, (session, _, zxid, _, kind) in transactions(log):
-            if zxid <= after and not found:
+            if zxid <= after:  # A follower can log transactions twice when it synchronizes.
                 continue
             # Each leader counts from 1.
             if zxid != after + 1 and not (zxid > after and zxid & 0xFFFFFFFF == 1):
                 raise Broken(f"in the log {zxid:#x} follows {after:#x}")
-            found.setdefault(log, [start, None])[1] = log.tell()
+            if not found or found[-1][0] is not log or found[-1][2] != start:
+                found.append([log, start, start])
+            found[-1][2] = log.tell()
             after = zxid
             if kind == CREATE_SESSION:
                 sessions.add(session)
@@ -113,9 +115,9 @@ def one_log(found, sessions, last):
 
     def content():
         yield LOG_HEAD
-        for log, (start, end) in found.items():
+        for log, start, end in found:
             log.seek(start)
             yield from pieces(log, end - start)
         yield ending
 
-    return len(LOG_HEAD + ending) + sum(end - start for start, end in found.values()), content()
+    return len(LOG_HEAD + ending) + sum(end - start for _, start, end in found), content()

@@ -5,6 +5,7 @@ import os
 from _socket import AF_UNIX, socket
 
 from member import DATA, GUEST, ORDER, RELEASED, ask, content, is_guest, line, parse, stored
+from member import has_digest_mismatch
 from sdk import done, env, holds, later, members
 
 ID, ROLE = env.get("DB_LINK_ID", ""), env.get("DB_LINK_ROLE", "")
@@ -81,7 +82,7 @@ def link_status():
 
 def differs():
     try:
-        return int(ask("mntr").get("zk_digest_mismatches_count", 0)) > 0
+        return has_digest_mismatch(ask("mntr"))
     except ConnectionResetError:
         return False  # it has too many clients
 

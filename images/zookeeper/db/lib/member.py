@@ -11,6 +11,7 @@ SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member in ZooKeeper's lis
 STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
 SPEAKS_TLS = STAGE in ("Preferred", "Required")
 GUEST, RELEASED, ORDER = f"{DATA}/guest", f"{DATA}/released", "/run/db/link"  # see link.py
+MISMATCHES_AT_START = "/run/db/digest-mismatches"  # removed by `start`
 
 
 def content(path):
@@ -111,12 +112,27 @@ def role():
     done(output={**state, "term": zxid >> 32, "position": {"offset": zxid}})
 
 
+def has_digest_mismatch(metrics):
+    """Whether a transaction has given different data here since the server began to serve.
+
+    Replaying a log with repeated transactions counts mismatches, although the data ends up equal.
+    Data that does differ is counted again with every later transaction.
+    """
+    count, at_start = metrics.get("zk_digest_mismatches_count"), content(MISMATCHES_AT_START)
+    if count and not at_start:
+        with open(MISMATCHES_AT_START, "w", encoding="utf-8") as file:
+            file.write(count)
+    return bool(count and at_start) and int(count) > int(at_start)
+
+
 def health():
     try:
         told = ask("srvr")
         mode = told.get("Mode")
         voters = [key for key in ask("conf") if key.startswith("server.")]
-        numbers = ask("mntr") if mode in ("leader", "observer") else {}
+        is_first_poll = mode and not content(MISMATCHES_AT_START)
+        numbers = ask("mntr") if mode in ("leader", "observer") or is_first_poll else {}
+        is_inconsistent = has_digest_mismatch(numbers)
     except ConnectionRefusedError:
         report("unknown", "Loading", "the server reads its data", "starting")
     except ConnectionError:
@@ -138,7 +154,7 @@ def health():
     synced = int(numbers.get("zk_synced_followers", len(voters))) + 1
     if synced < len(voters):
         report("degraded", "MembersMissing", f"{synced} of {len(voters)} members are in sync")
-    if int(numbers.get("zk_digest_mismatches_count", 0)):
+    if is_inconsistent:
         report("degraded", "DigestMismatch", "a transaction gave different data on two members")
     if STAGE != "Disabled":  # a full port for TLS keeps no poll out
         with open("/run/db/settings", encoding="utf-8") as file:
