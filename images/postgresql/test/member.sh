@@ -86,3 +86,5 @@ grants() {
 }
 as() { PGPASSWORD=secret psql -XAtq -h 127.0.0.1 -U "$1" "${DATABASE:-app}" -c "$2" 2>&1; }
 denied() { as "$@" | grep -q 'permission denied' || fail "not denied: $*"; }
+# leave_free BYTES FILE: fills the volume. It fails if the server takes space at the same time.
+leave_free() { fallocate -l "$(($(stat -fc '%a * %S' /data) - $1))" "$2"; }
