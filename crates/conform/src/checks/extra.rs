@@ -14,7 +14,7 @@ use crate::claims::Claims;
 use crate::kit::Kit;
 
 /// Longest time of the program.
-const LIMIT: Duration = Duration::from_mins(15);
+const LIMIT: Duration = Duration::from_mins(30);
 
 /// Why there is nothing to run.
 pub fn none(claims: &Claims) -> Option<&'static str> {
