@@ -7,6 +7,7 @@ from json import dumps, loads
 from time import time
 
 import link
+import relocation
 from live import LIVE
 from others import SELF, peers, told
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
@@ -92,6 +93,7 @@ def health():
         report("unknown", "WaitingForData", why, ready=False)
     if now != "NORMAL" or not ask("isNativeTransportRunning"):
         report("unknown", "NotServing", f"mode {now.lower()}, closed for clients", ready=False)
+    relocation.record_addresses()
     up = list(ring().values())
     message = f"{sum(up)} of {len(up)} members are up"
     if sum(up) <= len(up) // 2:  # what has fewer copies is served all the same
@@ -117,6 +119,7 @@ def prepare():
         key = file.read().partition("-----BEGIN CERTIFICATE")[0]
     with open(KEY, "w", encoding="ascii") as file:
         file.write(key + certificate)
+    relocation.refuse_copy(KEY)
     is_used, host = env["DB_VOLUME_STARTED"] == "true", env["DB_SELF_ENGINE_ID"]
     link.tell()
     if is_used and link.is_unseeded():

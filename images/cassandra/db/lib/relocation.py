@@ -1,0 +1,59 @@
+"""Keeps a copied volume out of the original ring.
+
+Cassandra stores its peers' addresses and gossips with them at every start. A copy in another
+Kubernetes cluster has the same key and host ID, so it would take over the original's tokens.
+"""
+
+import os
+from contextlib import suppress
+
+from sdk import members, refuse
+
+ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
+PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
+
+
+def current_addresses():
+    return {it["address"] for it in members() if it["address"]}
+
+
+def stored_addresses():
+    with suppress(FileNotFoundError), open(ADDRESSES, encoding="ascii") as file:
+        return set(file.read().split())
+    return set()
+
+
+def record_addresses():
+    """Does nothing on a full volume."""
+    with suppress(OSError):
+        if stored_addresses() != current_addresses():
+            with open(f"{ADDRESSES}.new", "w", encoding="ascii") as file:
+                file.write(" ".join(current_addresses()))
+            os.rename(file.name, ADDRESSES)
+
+
+def has_peer_key(address, key_file):
+    """Whether the server at this address presents the public key of our own certificate."""
+    import ssl
+    import subprocess
+    from socket import create_connection
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(key_file)
+    command = ["openssl", "pkey", "-in", key_file, "-pubout", "-outform", "DER"]
+    public_key = subprocess.check_output(command)
+    with suppress(OSError), context.wrap_socket(create_connection((address, PEER_PORT), 2)) as peer:
+        return public_key in peer.getpeercert(True)
+    return False
+
+
+def refuse_copy(key_file):
+    """Ends the verb if all addresses have changed and the ring still answers at an old one."""
+    stored = stored_addresses()
+    if stored & current_addresses():
+        return
+    for address in sorted(stored)[:PROBED_MEMBERS]:
+        if has_peer_key(address, key_file):
+            reason = f"is a copy, and the original ring still runs at {address}"
+            refuse(("the volume", reason, "stop the original, or restore a Backup instead"))
