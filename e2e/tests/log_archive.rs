@@ -140,6 +140,66 @@ fn a_namespace_deletion_archives_the_last_writes() -> Result<()> {
     })
 }
 
+#[test]
+fn an_archiver_that_fails_during_the_shutdown_is_reported() -> Result<()> {
+    with_source("late", 1, |_, source, toolbox| {
+        faults::shell(source, "source-0", &script(source, "delay-shutdown")?)?;
+        source.edit(&json!({"stopped": true}))?;
+        wait_for("the start of the shutdown", LIMIT, || {
+            Ok((source.get()?["status"]["stop"]["logArchived"] == true).then_some(()))
+        })?;
+        toolbox.shell("chmod 0 /store/*/source")?;
+        wait_for_reason(source, "FinalLogNotArchived")
+    })
+}
+
+#[test]
+fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
+    with_source("vanish", 1, |scene, source, toolbox| {
+        source.edit(&json!({"backup": {"logArchive": false}}))?;
+        source.wait_ready(1)?;
+        let mut backups = scene.kubectl.list("backups", "backlot.dev/scheduled")?;
+        let snapshot = backups.pop().context("no backup")?["status"]["taken"]["snapshot"].take();
+        let expired =
+            json!({"snapshot": snapshot, "time": "2020-01-01T00:00:00Z", "result": "Present"});
+        let patch = format!(
+            "--patch={}",
+            json!({"status": {"backup": {"lastCheck": expired}}})
+        );
+        let check = || {
+            scene.kubectl.run(&[
+                "patch",
+                "database/source",
+                "--subresource=status",
+                "--type=merge",
+                &patch,
+            ])?;
+            wait_for("a new check", LIMIT, || {
+                let mut check = source.get()?["status"]["backup"]["lastCheck"].take();
+                Ok((check != expired).then(|| check["result"].take()))
+            })
+        };
+        ensure!(check()? == "Present", source.story());
+        toolbox.shell("rm -r /store/*/source")?;
+        ensure!(check()? == "Damaged", source.story());
+        wait_for_reason(source, "ArchiveDamaged")?;
+        source.wait_true("Protected")?;
+        let copy = source.restore("copy", &json!({"store": scene.kubectl.namespace}))?;
+        copy.wait_true("Restored")?;
+        copy.start_client(&scene.image("client")?)?;
+        copy.verify(1, 10)
+    })
+}
+
+fn wait_for_reason(source: &Database, reason: &str) -> Result<()> {
+    wait_for(reason, LIMIT, || {
+        Ok(source
+            .condition("Protected")?
+            .filter(|it| it.1 == reason)
+            .map(drop))
+    })
+}
+
 /// Follows the guide for a recovery without Kubernetes, and counts the records.
 fn recover_fifty_records(scene: &Scene, source: &Database, toolbox: &Toolbox) -> Result<()> {
     let restic = Path::new("/usr/bin/restic");

@@ -49,6 +49,8 @@ pub enum Task {
     Restore(Cluster, Box<Choice>),
     /// Have a member check its data; and whether an image has masked it.
     Verify(Cluster, bool),
+    /// Check that all objects of the backup with this snapshot ID exist.
+    CheckPresence(Cluster, String),
     /// Store the logs of these clusters, until that fails for long.
     Archive(Vec<Cluster>),
     /// Print a [`Listed`] for each backup of this namespace, or of all. Only people ask for it, and give the
@@ -62,9 +64,10 @@ impl Task {
     /// Whose members it talks to.
     pub fn clusters(&self) -> &[Cluster] {
         match self {
-            Self::Backup(cluster, _) | Self::Restore(cluster, _) | Self::Verify(cluster, _) => {
-                std::slice::from_ref(cluster)
-            }
+            Self::Backup(cluster, _)
+            | Self::Restore(cluster, _)
+            | Self::Verify(cluster, _)
+            | Self::CheckPresence(cluster, _) => std::slice::from_ref(cluster),
             Self::Archive(clusters) => clusters,
             Self::List(_) | Self::Probe => &[],
         }

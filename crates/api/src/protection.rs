@@ -185,6 +185,34 @@ pub struct ProtectionStatus {
     /// The last in-place restore, from the start of its switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_place: Option<InPlace>,
+    /// The last hourly check that the newest backup is still in the store. Not updated while a log is archived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_check: Option<BackupCheck>,
+}
+
+/// A check that all objects of a backup exist in the store. It does not read their content.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupCheck {
+    /// ID of the backup's restic snapshot.
+    pub snapshot: String,
+    /// When the check ended.
+    pub time: Time,
+    /// What the check found.
+    pub result: BackupCheckResult,
+    /// Description of the damage or the failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+/// Result of a backup check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum BackupCheckResult {
+    /// All objects exist.
+    Present,
+    /// The backup or one of its objects is missing.
+    Damaged,
+    /// The store could not be read.
+    Failed,
 }
 
 /// Failed attempts of a restore.
@@ -247,4 +275,7 @@ pub struct StopStatus {
     /// Whether every write before that time is in the log archive.
     #[serde(default)]
     pub log_archived: bool,
+    /// Whether a member exited before the writes after that time were archived.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub final_archive_failed: bool,
 }

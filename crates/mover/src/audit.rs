@@ -1,8 +1,9 @@
-//! The archiver's periodic check that the present state of a database can be restored.
+//! Periodic checks that the present state of a database can be restored.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
+use backlot_api::job::Outcome;
 use backlot_standard::backup::{ArchiveProblem, ArchiveReport};
 use jiff::Timestamp;
 
@@ -17,6 +18,23 @@ const FULL_CHECK_INTERVAL: i64 = 900;
 const SAMPLED_SEGMENTS: usize = 4;
 /// The log's size is rounded down to this, so that the report of a quiet database rarely changes.
 const SIZE_STEP: u64 = 16 << 20;
+
+/// Returns [`Outcome::Done`] if all objects of a backup exist, and otherwise [`Outcome::Damaged`].
+///
+/// # Errors
+/// Fails if the store cannot be read or the password is wrong.
+pub fn check_presence(site: &Site, snapshot_id: &str) -> Result<Outcome> {
+    let missing = format!("the newest backup (snapshot {snapshot_id}) is missing from the store");
+    let Some(repository) = Repository::open(site)? else {
+        return Ok(Outcome::Damaged(missing));
+    };
+    let mut snapshots = repository.snapshots()?.into_iter();
+    let damage = match snapshots.find(|it| it.record.taken.snapshot == snapshot_id) {
+        Some(snapshot) => repository.reader()?.damage(&snapshot, Depth::Presence)?,
+        None => Some(missing),
+    };
+    Ok(damage.map_or(Outcome::Done, Outcome::Damaged))
+}
 
 /// State that is kept between checks.
 pub struct Audit {
@@ -90,7 +108,7 @@ impl Audit {
                     recoverable_to: reachable.map(Timestamp::as_second),
                     message,
                 }),
-            draining: false,
+            ..ArchiveReport::default()
         })
     }
 

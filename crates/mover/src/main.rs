@@ -85,6 +85,9 @@ fn work() -> Result<Outcome> {
             pod.store()?.probe(bytes).map(|()| Outcome::Done)
         }
         Task::Verify(cluster, is_masked) => Ok(verify(cluster, *is_masked, pod)),
+        Task::CheckPresence(cluster, snapshot) => {
+            backlot_mover::audit::check_presence(&pod.site(cluster)?, snapshot)
+        }
         Task::Archive(clusters) => Err(archive::run(clusters, pod)),
         Task::List(namespace) => {
             let password = credential(job::DIRECTORY.as_ref(), PASSWORD)?;

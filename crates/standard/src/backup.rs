@@ -220,6 +220,8 @@ pub struct ArchiveReport {
     pub problem: Option<ArchiveProblem>,
     /// The cluster is stopping, and the archiver collects the segments that the shutdown writes.
     pub draining: bool,
+    /// Set by the agent: it is about to exit, and the archiver has not confirmed those segments.
+    pub drain_failed: bool,
 }
 
 /// Damage to the newest backup or to the log after it. Times are Unix seconds.

@@ -849,6 +849,33 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  lastCheck:
+                    description: The last hourly check that the newest backup is still in the store. Not updated while a log is archived.
+                    nullable: true
+                    properties:
+                      message:
+                        description: Description of the damage or the failure.
+                        nullable: true
+                        type: string
+                      result:
+                        description: What the check found.
+                        enum:
+                        - Present
+                        - Damaged
+                        - Failed
+                        type: string
+                      snapshot:
+                        description: ID of the backup's restic snapshot.
+                        type: string
+                      time:
+                        description: When the check ended.
+                        format: date-time
+                        type: string
+                    required:
+                    - result
+                    - snapshot
+                    - time
+                    type: object
                   lastVerifiedRestore:
                     description: When a backup was last restored and found sound.
                     format: date-time
@@ -1532,6 +1559,9 @@ spec:
                 description: Progress of the stop, while `spec.stopped` is set.
                 nullable: true
                 properties:
+                  finalArchiveFailed:
+                    description: Whether a member exited before the writes after that time were archived.
+                    type: boolean
                   logArchived:
                     default: false
                     description: Whether every write before that time is in the log archive.

@@ -101,6 +101,7 @@ verbs:
   acks: {timeoutSeconds: 120} # the first rule waits for a checkpoint
   clone: {timeoutSeconds: 86400} # pg_basebackup cannot be resumed
   rotate-log: {timeoutSeconds: 45} # competes with queries for CPU time
+  link-status: {timeoutSeconds: 120} # may download one WAL segment (ADR 46)
   pre-stop: {timeoutSeconds: 60}
   forget: {runsOn: leader}
 config:

@@ -24,6 +24,8 @@ const BEHIND_SECONDS: i64 = 240;
 const PAUSE: Duration = Duration::from_secs(10);
 /// How long a terminating agent waits for the archiver.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the agent keeps running after that timeout, so that the operator can read the failure.
+const REPORT_TIME: Duration = Duration::from_secs(5);
 /// How long a request for the log's tail is held open.
 const LONG_POLL: Duration = Duration::from_secs(20);
 /// Most segments that are named at once.
@@ -197,6 +199,8 @@ pub async fn wait_until_drained(pilot: &Pilot) {
             "the archiver did not confirm the last log segments",
             &[],
         );
+        pilot.update(|state| state.archive.get_or_insert_default().drain_failed = true);
+        tokio::time::sleep(REPORT_TIME).await;
     }
 }
 

@@ -63,16 +63,17 @@ pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
 }
 
 /// Removes a view that was stored in another Kubernetes cluster, because its addresses are those of the original
-/// members. Returns false if such a view could not be removed.
+/// members. Returns false if the stored view must not be used: it could not be removed, or the cluster is unknown.
 pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
     let Ok(current) = std::fs::read(identity.join(KUBERNETES_CA)) else {
-        return true;
+        return !state.join(KUBERNETES_CA).exists();
     };
     match std::fs::read(state.join(KUBERNETES_CA)) {
         Ok(stored) if stored == current => return true,
         Ok(_) if state.join(FILE).exists() && std::fs::remove_file(state.join(FILE)).is_err() => {
             return false;
         }
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return false,
         _ => {}
     }
     if let Err(error) = disk::replace(&state.join(KUBERNETES_CA), &current) {

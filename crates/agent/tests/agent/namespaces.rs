@@ -80,12 +80,13 @@ fn a_copy_in_another_kubernetes_cluster_does_not_use_the_stored_addresses() {
     let kubernetes_ca = member.path("backlot/identity/kubernetes-ca.crt");
     std::fs::write(&kubernetes_ca, "east").unwrap();
     member.start_founded();
-    std::fs::write(&kubernetes_ca, "west").unwrap();
-    for _ in 0..2 {
+    std::fs::remove_file(&kubernetes_ca).unwrap();
+    for _ in 0..3 {
         member.kill();
         member.start();
         member.wait_blocked("WaitingForView");
         assert_eq!(member.status().engine.starts, 0);
+        std::fs::write(&kubernetes_ca, "west").unwrap();
     }
     member.show(&view_of("shop", 1));
     member.wait_phase(EnginePhase::Running);

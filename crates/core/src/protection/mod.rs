@@ -15,6 +15,7 @@ mod log_status;
 mod masking;
 mod pod;
 mod preflight;
+mod presence;
 mod restoring;
 mod schedule;
 mod snapshots;
@@ -199,7 +200,11 @@ fn look_after(
         // No backup is due without writes, but a requested one gets an answer.
         taking::advance(facts, subject, step);
         snapshots::finish(of_snapshots, subject, step);
+        presence::advance(facts, subject, &mut status, step);
         verdict::tell_stopped(facts, subject, &mut status);
+        if subject.settings.is_some() {
+            step.again.get_or_insert(LATER);
+        }
         return write_status(database, status, step);
     }
     let is_restoring = restoring::advance(facts, subject, &mut status, step);
@@ -207,6 +212,7 @@ fn look_after(
         taking::advance(facts, subject, step);
         schedule::advance(facts, subject, step);
         verifying::advance(facts, subject, step);
+        presence::advance(facts, subject, &mut status, step);
         snapshots::advance(of_snapshots, subject, step);
     }
     verdict::tell([facts, of_snapshots], subject, &mut status);

@@ -73,6 +73,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         lacks_base(facts, subject)
             || has_other_data(facts, subject)
             || needs_repair(facts, subject)
+            || super::presence::is_damaged(facts, subject)
             || super::preflight::is_log_too_long(facts, subject),
         step,
     );

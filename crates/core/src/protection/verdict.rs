@@ -11,8 +11,8 @@ use kube::ResourceExt as _;
 use super::log_status::{archive_problem, lacks_base, log, log_start, time};
 use super::verifying::{self, VERIFIED};
 use super::{
-    Facts, PROTECTED, Subject, conditions_of, find, made, preflight, schedule, since, snapshots,
-    taken, taking,
+    Facts, PROTECTED, Subject, conditions_of, find, made, preflight, presence, schedule, since,
+    snapshots, taken, taking,
 };
 use crate::names;
 use crate::reason::{Refusal, refuse};
@@ -60,6 +60,7 @@ pub(super) fn tell(
     let mut parts = [
         backups(facts, subject, settings),
         archive(facts, subject, settings).map(str::to_owned),
+        presence::verdict(facts, subject).map(|()| String::new()),
         trials_of(facts, subject, settings, verified),
         snapshots::verdict(of_snapshots, subject).map(|()| String::new()),
         preflight::is_restorable(facts, subject).map(|()| String::new()),
@@ -86,6 +87,24 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
         let message = "the current data has no backup; start the Database to take one";
         return subject.say(status, (PROTECTED, false, "NoBackupYet", message));
     }
+    if let Err(Refusal { reason, message }) = presence::verdict(facts, subject) {
+        return subject.say(status, (PROTECTED, false, reason, &message));
+    }
+    let has_recovered = presence::last_check(facts, subject)
+        .zip(find(&status.conditions, PROTECTED))
+        .is_some_and(|(check, protected)| {
+            ["ArchiveDamaged", "StoreFailed"].contains(&&*protected.reason)
+                && protected.last_transition_time < check.time
+        });
+    if has_recovered {
+        let is_unverified = verifying::last(facts, subject).is_some_and(|it| it.status == "False");
+        let (reason, message) = if is_unverified {
+            ("VerificationFailed", "a backup could not be restored")
+        } else {
+            ("BackedUp", "the newest backup is in the store")
+        };
+        subject.say(status, (PROTECTED, !is_unverified, reason, message));
+    }
     let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {
         return;
@@ -96,7 +115,8 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             .get_or_insert_default()
             .recoverable_to
             .get_or_insert(stop.requested_at);
-    } else {
+    }
+    if !stop.log_archived || stop.final_archive_failed {
         subject.say(
             status,
             (

@@ -40,11 +40,16 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
         requested_at: previous.map_or(snapshot.now.into(), |it| it.requested_at.clone()),
         log_archived: previous.is_some_and(|it| it.log_archived)
             || is_draining(snapshot) && !has_problem(snapshot),
+        final_archive_failed: previous.is_some_and(|it| it.final_archive_failed)
+            || has_drain_failed(snapshot),
     }
 }
 
 /// Whether the pods must keep running. Emits an event if they are about to stop with an unarchived log.
 pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mut Plan) -> bool {
+    if has_drain_failed(snapshot) {
+        plan.events.push(not_archived_event());
+    }
     let pods = snapshot.objects.pods.iter();
     let mut members = pods.filter(|pod| snapshot.agents.contains_key(&pod.name_any()));
     let has_no_spool = snapshot
@@ -60,11 +65,20 @@ pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mu
     if snapshot.now.duration_since(requested_at) < TIMEOUT && !is_draining(snapshot) {
         return true;
     }
-    plan.events.push(Event {
+    plan.events.push(not_archived_event());
+    false
+}
+
+fn not_archived_event() -> Event {
+    Event {
         reason: NOT_ARCHIVED,
         message: NOT_ARCHIVED_MESSAGE.to_owned(),
-    });
-    false
+    }
+}
+
+fn has_drain_failed(snapshot: &Snapshot) -> bool {
+    let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
+    members.any(|member| member.archive.as_ref().is_some_and(|it| it.drain_failed))
 }
 
 /// Whether no backup leads to the end of the log, as after a gap or a fork.

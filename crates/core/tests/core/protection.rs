@@ -27,8 +27,10 @@ fn a_schedule_backs_up_at_once_then_in_its_time_and_objects_mirror_the_store() {
     scene.complete("a", &["a"]);
     scene.assert("Protected", "True");
     scene.world.settle();
-    scene.now += SignedDuration::from_hours(13);
-    assert_eq!(scene.acts(), [], "nothing is written at rest");
+    scene.pass(12 * 60);
+    assert_eq!((scene.backups.len(), scene.task()), (1, None));
+    scene.now += SignedDuration::from_mins(59);
+    assert_eq!(scene.acts(), [], "nothing is written between checks");
     scene.pass(60 * 24 * 3);
     scene.assert("Protected", "False BackupOverdue");
     scene.complete("b", &["b"]);

@@ -37,6 +37,8 @@ pub struct Scene {
     pub other_movers: Vec<Shared<Pod>>,
     /// A member that reports a restored backup, whatever the others do.
     pub restored_member: Option<&'static str>,
+    /// The outcome with which presence checks end at once.
+    pub presence: Option<Value>,
 }
 
 impl Scene {
@@ -69,6 +71,7 @@ impl Scene {
             archive: None,
             other_movers: vec![],
             restored_member: None,
+            presence: Some(json!("done")),
         }
     }
 
@@ -164,6 +167,11 @@ impl Scene {
                         read(protection::mover_pod(&mover, 1, &self.snapshot().operator));
                     pod.status = read(json!({"phase": "Running"}));
                     self.mover = Some((*mover, pod));
+                    if let (Some(Task::CheckPresence(..)), Some(outcome)) =
+                        (self.task(), self.presence.clone())
+                    {
+                        return self.answer(&outcome);
+                    }
                 }
             }
         }

@@ -329,3 +329,60 @@ fn a_gap_fails_the_final_archive_but_a_damaged_backup_with_a_fallback_does_not()
         assert_eq!(status["stop"]["logArchived"], is_archived);
     }
 }
+
+#[test]
+fn a_vanished_backup_is_reported_and_replaced_without_a_log_archive() {
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    scene.presence = Some(json!({"damaged": "missing"}));
+    scene.pass(60);
+    scene.assert("Protected", "False ArchiveDamaged");
+    scene.complete("b", &["b"]);
+    scene.assert("Protected", "True");
+
+    scene.presence = None;
+    scene.pass(60);
+    assert!(matches!(scene.task(), Some(Task::CheckPresence(_, id)) if id == "b"));
+    scene.pass(24 * 60);
+    assert!(matches!(scene.task(), Some(Task::Backup(..))));
+}
+
+#[test]
+fn the_backup_of_a_stopped_database_is_checked() {
+    let mut scene = protected();
+    scene.world.database.spec.stopped = true;
+    scene.archive = read(json!({"draining": true}));
+    plan(&mut scene);
+    scene.world.objects.pods.clear();
+    plan(&mut scene);
+    for (outcome, protected) in [
+        (json!({"failed": "403"}), "False StoreFailed"),
+        (json!("done"), "True"),
+        (json!({"damaged": "missing"}), "False ArchiveDamaged"),
+    ] {
+        scene.presence = Some(outcome);
+        scene.pass(60);
+        scene.assert("Protected", protected);
+    }
+}
+
+#[test]
+fn an_archive_failure_during_the_shutdown_is_reported() {
+    for is_deleted in [false, true] {
+        let mut scene = protected();
+        scene.world.database.spec.stopped = !is_deleted;
+        scene.world.database.metadata.deletion_timestamp = is_deleted.then(|| scene.now.into());
+        scene.archive = read(json!({"draining": true}));
+        plan(&mut scene);
+        scene.archive = read(json!({"draining": true, "drainFailed": true}));
+        let events = plan(&mut scene).events;
+        assert!(events.iter().any(|it| it.reason == "FinalLogNotArchived"));
+        if !is_deleted {
+            scene.world.objects.pods.clear();
+            plan(&mut scene);
+            scene.settle();
+            scene.assert("Protected", "False FinalLogNotArchived");
+        }
+    }
+}

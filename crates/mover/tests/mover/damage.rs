@@ -1,6 +1,8 @@
 //! Damage to one stored object affects neither new backups nor intact ones.
 
 use backlot_api::job::Outcome;
+use backlot_mover::Surroundings as _;
+use backlot_mover::audit::check_presence;
 use backlot_mover::store::Store;
 use serde_json::json;
 
@@ -156,4 +158,17 @@ fn a_restore_falls_back_to_an_older_backup_only_if_the_log_reaches_the_target() 
             .refusal(json!({"backup": "new"}))
             .starts_with(&expected)
     );
+}
+
+#[test]
+fn the_presence_check_finds_a_missing_repository_snapshot_or_pack() {
+    let world = World::new();
+    let check = |id: &str| check_presence(&world.site(&world.cluster()).unwrap(), id).unwrap();
+    assert!(matches!(check("00000000"), Outcome::Damaged(_)));
+    world.hold(&noise(1, 9000));
+    let id = world.back_up("only", 5).unwrap().snapshot;
+    assert_eq!(check(&id), Outcome::Done);
+    assert!(matches!(check("00000000"), Outcome::Damaged(_)));
+    delete(&world.store, &files(&world, "data")[0]);
+    assert!(matches!(check(&id), Outcome::Damaged(_)));
 }

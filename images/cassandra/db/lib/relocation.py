@@ -7,7 +7,7 @@ Kubernetes cluster has the same key and host ID, so it would take over the origi
 import os
 from contextlib import suppress
 
-from sdk import members, refuse
+from sdk import later, members, refuse
 
 ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
@@ -43,8 +43,13 @@ def has_peer_key(address, key_file):
     context.load_cert_chain(key_file)
     command = ["openssl", "pkey", "-in", key_file, "-pubout", "-outform", "DER"]
     public_key = subprocess.check_output(command)
-    with suppress(OSError), context.wrap_socket(create_connection((address, PEER_PORT), 2)) as peer:
-        return public_key in peer.getpeercert(True)
+    # The address of a deleted pod drops packets, so only an accepted connection is evidence.
+    with suppress(OSError), create_connection((address, PEER_PORT), 2) as connection:
+        try:
+            with context.wrap_socket(connection) as peer:
+                return public_key in peer.getpeercert(True)
+        except TimeoutError:
+            later(f"the original ring may still run: {address}:{PEER_PORT} does not complete TLS")
     return False
 
 

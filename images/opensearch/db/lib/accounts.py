@@ -14,7 +14,7 @@ from time import monotonic, sleep
 
 import bcrypt
 
-from member import Refused, call, observe
+from member import Denied, Refused, call, observe
 from sdk import done, env, later, secret
 
 USERS, ROLES = "/_plugins/_security/api/internalusers", "/_plugins/_security/api/roles"
@@ -108,6 +108,23 @@ def admits(witness):
         return call("/", login=f"{witness}:{digest(witness)}")
 
 
+def rejects_password(name, password):
+    """A user can change its own password, which leaves its attributes unchanged."""
+    try:
+        call("/_plugins/_security/authinfo", login=f"{name}:{password}")
+    except Denied:
+        return True
+    return False
+
+
+def outdated_users(present, entries):
+    return {
+        name: it
+        for name, it in entries.items()
+        if not has(present.get(name), it) or rejects_password(name, it["password"])
+    }
+
+
 def step(may_write):
     """The refusals if all is as wanted, else None."""
     users, roles = call(USERS, seconds=15), call(ROLES, seconds=15)
@@ -116,7 +133,7 @@ def step(may_write):
     witnesses = [{name for name in it if name.startswith(WITNESS)} for it in (users, roles)]
     old_roles = {name for name in roles if name.startswith(ROLE)} - new_roles.keys()
     old_users = made - witnesses[0] - new_users.keys()
-    new_users, new_roles = lacking(users, new_users), lacking(roles, new_roles)
+    new_users, new_roles = outdated_users(users, new_users), lacking(roles, new_roles)
     differs = old_users or old_roles or new_users or new_roles
     if not differs and all(map(admits, witnesses[0])):
         return refused

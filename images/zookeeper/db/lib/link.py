@@ -5,7 +5,7 @@ import os
 from _socket import AF_UNIX, socket
 
 from member import DATA, GUEST, ORDER, RELEASED, ask, content, is_guest, line, parse, stored
-from member import has_digest_mismatch
+from member import has_digest_mismatch, is_serving
 from sdk import done, env, holds, later, members
 
 ID, ROLE = env.get("DB_LINK_ID", ""), env.get("DB_LINK_ROLE", "")
@@ -119,6 +119,14 @@ def release(has_data):
     move(GUEST, RELEASED)
 
 
+def wait_for_serving_guest():
+    """Guests that do not serve may have transactions that the source has lost. A new guest would
+    follow that source, and could win the election after a release."""
+    others = [it for it in members() if it["state"] == "joined" and it["id"] != env["DB_SELF_ID"]]
+    if others and not any(is_serving(it["name"]) for it in others):
+        later("no existing guest follows the source: repair the link or release the target first")
+
+
 def before_start():
     """A part of `prepare`, which it ends where a volume is empty by right."""
     if os.path.exists(f"{SEED}/guest") and not os.path.exists(DATA):
@@ -127,6 +135,7 @@ def before_start():
     if ROLE == "Guest" and content(GUEST) != ID:
         if has_data:
             holds("foreign", "its data is not of this link: replace this member")
+        wait_for_serving_guest()
         seed()
     if order() == "RESTART":
         release(has_data)

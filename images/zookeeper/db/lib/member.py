@@ -80,6 +80,15 @@ def crowded_mode(host="127.0.0.1"):
     return next((mode for mode in modes if f'memberType="{mode.title()}"' in page), None)
 
 
+def is_serving(host):
+    try:
+        return "Mode" in ask("srvr", host, 1)
+    except ConnectionResetError:
+        return bool(crowded_mode(host))
+    except OSError:
+        return False
+
+
 def reaches_majority():
     """Whether most voters answer, whatever they say."""
     voters = [one["name"] for one in members() if one["state"] in ("joined", "leaving")]

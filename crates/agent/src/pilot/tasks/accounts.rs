@@ -3,17 +3,22 @@
 //! Invariant: an account that is refused is tried again for ever, and holds up neither others nor settings.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use backlot_member::back_off;
 use backlot_standard::accounts::{AccountOutput, AppliedAccounts};
 use backlot_standard::request::Reason;
 use backlot_standard::verb::Verb;
+use tokio::time::{Instant, timeout_at};
 
 use crate::pilot::Pilot;
 use crate::pilot::image::Image;
 use crate::pilot::state::{State, fresh};
 use crate::pilot::verb::request::Call;
 use crate::pilot::verb::secrets;
+
+/// Interval at which unchanged accounts are applied again, to undo changes that were made in the engine.
+const RESYNC_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Keeps accounts as the view wants them, as long as the process lives.
 pub async fn keep(pilot: Rc<Pilot>) {
@@ -27,14 +32,17 @@ pub async fn keep(pilot: Rc<Pilot>) {
     };
     let (mut changed, mut failures) = (pilot.changed.subscribe(), 0);
     let wanted_now = || wanted(&pilot.state.borrow(), image);
+    let mut next_resync = Instant::now() + RESYNC_INTERVAL;
     loop {
         changed.borrow_and_update();
-        let is_due = |it: &AppliedAccounts| {
-            let session = &pilot.state.borrow().session;
-            session.are_accounts_stale || session.accounts.as_ref() != Some(it)
-        };
+        let is_due = |it: &AppliedAccounts| !is_applied(&pilot.state.borrow(), it);
         let Some(wanted) = wanted_now().filter(is_due) else {
-            let _ = changed.changed().await;
+            if timeout_at(next_resync, changed.changed()).await.is_err() {
+                if let Some(wanted) = wanted_now().filter(|it| !it.digests.is_empty()) {
+                    apply(&pilot, &wanted).await;
+                }
+                next_resync = Instant::now() + RESYNC_INTERVAL;
+            }
             continue;
         };
         if apply(&pilot, &wanted).await {
@@ -47,6 +55,10 @@ pub async fn keep(pilot: Rc<Pilot>) {
         let _ = tokio::time::timeout(back_off(failures), news).await;
         failures += 1;
     }
+}
+
+fn is_applied(state: &State, wanted: &AppliedAccounts) -> bool {
+    !state.session.are_accounts_stale && state.session.accounts.as_ref() == Some(wanted)
 }
 
 /// What a call is to bring about; `None` when none can be made now.
@@ -74,6 +86,7 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
         )
     };
     let before = run();
+    let is_resync = is_applied(&pilot.state.borrow(), wanted);
     pilot.update_session(|session| session.are_accounts_stale = false);
     let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, Reason::Config);
     call.params
@@ -103,6 +116,8 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
                 ..wanted.clone()
             }
         }
+        // A busy engine still has the accounts that were applied.
+        Err(_) if is_resync => return false,
         Err(error) => AppliedAccounts {
             error: Some(told(&error)),
             ..AppliedAccounts::default()

@@ -47,13 +47,13 @@ verify_source() {
   name=$(segment_name $last) length=$((last % segment + 1))
   last=$(printf %X/%X $((last >> 32)) $((last % (1 << 32))))
   rm -rf $copy && mkdir $copy && : > "$copy/$name.partial"
-  timeout 4 pg_receivewal -d "$PEER" -D $copy -n --no-sync -E "$last" 2> errors || code=$?
+  timeout 100 pg_receivewal -d "$PEER" -D $copy -n --no-sync -E "$last" 2> errors || code=$?
   [ $code != 0 ] || has_same_wal "$copy/$name"* || code=differs
   rm -rf $copy
   case $code:$(cat errors) in
     differs:*) report_rollback ;;
-    # A slow network must not stop the mirror for good, and removed WAL overwrites nothing.
-    0:* | 124:* | *'has already been removed'*) ;;
+    0:* | *'has already been removed'*) ;; # Removed WAL overwrites nothing.
+    124:*) flow Connecting "cannot verify the source's WAL: one segment took over 100 seconds" ;;
     *) flow Connecting "cannot verify the source's WAL: $(head -n 1 errors)" ;;
   esac
 }
