@@ -86,6 +86,11 @@ fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Optio
     if final_archive::is_pending(snapshot, requested_at, plan) {
         return Some(final_archive::WAITING.to_owned());
     }
+    // Events are published only with a change of the status.
+    if final_archive::has_drain_failed(snapshot) {
+        return stop_pods(snapshot, cluster_uid, "the Database is deleted", plan)
+            .map(|_| final_archive::NOT_ARCHIVED_MESSAGE.to_owned());
+    }
     // A pod on a dead node must not block the deletion.
     if snapshot.now.duration_since(requested_at) > final_archive::TIMEOUT * 2 {
         return None;

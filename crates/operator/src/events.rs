@@ -72,7 +72,13 @@ pub(crate) async fn tell<A>(
     }
     let mut all: Vec<_> = events
         .iter()
-        .map(|event| news(false, event.reason, &event.message))
+        .map(|event| {
+            news(
+                event.reason == "FinalLogNotArchived",
+                event.reason,
+                &event.message,
+            )
+        })
         .collect();
     let was = condition(before, "Ready").map(|ready| (&ready.status, &ready.reason));
     if let Some(ready) = condition(database, "Ready")

@@ -199,6 +199,10 @@ pub async fn wait_until_drained(pilot: &Pilot) {
             "the archiver did not confirm the last log segments",
             &[],
         );
+        // A follower has no writes that the leader's segments lack.
+        if pilot.state.borrow().led_until.is_none() {
+            return;
+        }
         pilot.update(|state| state.archive.get_or_insert_default().drain_failed = true);
         tokio::time::sleep(REPORT_TIME).await;
     }

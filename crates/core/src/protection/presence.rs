@@ -58,6 +58,9 @@ pub(super) fn advance(
             let why = "the mover pod did not finish in 15 minutes".to_owned();
             (BackupCheckResult::Failed, Some(why))
         }
+        None if facts.trouble.is_some() && facts.now.as_second() > due + TIMEOUT_SECONDS => {
+            (BackupCheckResult::Failed, facts.trouble.map(str::to_owned))
+        }
         None if !has_free_slot(facts, store) => return,
         _ => {
             let domain = &subject.snapshot.operator.cluster_domain;

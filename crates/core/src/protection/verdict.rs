@@ -72,11 +72,18 @@ pub(super) fn tell(
             || it.reason == "LogBehind" && is_behind
     };
     parts.sort_by_key(|part| !part.as_ref().is_err_and(is_grave));
-    let judged: Result<String, _> = parts.into_iter().collect();
-    match &judged {
-        Ok(message) => subject.say(status, (PROTECTED, true, "BackedUp", message)),
+    set_protected(subject, status, parts.into_iter().collect());
+}
+
+fn set_protected(
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+    verdict: Result<String, Refusal>,
+) {
+    match verdict {
+        Ok(message) => subject.say(status, (PROTECTED, true, "BackedUp", &message)),
         Err(Refusal { reason, message }) => {
-            subject.say(status, (PROTECTED, false, reason, message));
+            subject.say(status, (PROTECTED, false, reason, &message));
         }
     }
 }
@@ -96,14 +103,24 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             ["ArchiveDamaged", "StoreFailed"].contains(&&*protected.reason)
                 && protected.last_transition_time < check.time
         });
-    if has_recovered {
-        let is_unverified = verifying::last(facts, subject).is_some_and(|it| it.status == "False");
-        let (reason, message) = if is_unverified {
-            ("VerificationFailed", "a backup could not be restored")
-        } else {
-            ("BackedUp", "the newest backup is in the store")
+    if let Some((settings, stop)) = subject
+        .settings
+        .zip(status.stop.as_ref())
+        .filter(|_| has_recovered)
+    {
+        // The failed check may have hidden another problem. Nothing becomes overdue during a stop.
+        let at_stop = Facts {
+            now: stop.requested_at.0,
+            ..*facts
         };
-        subject.say(status, (PROTECTED, !is_unverified, reason, message));
+        let verified = status
+            .backup
+            .as_ref()
+            .and_then(|it| it.last_verified_restore.clone());
+        let verdict = trials_of(&at_stop, subject, settings, verified)
+            .and(preflight::is_restorable(&at_stop, subject))
+            .and(backups(&at_stop, subject, settings));
+        set_protected(subject, status, verdict);
     }
     let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {

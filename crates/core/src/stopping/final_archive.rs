@@ -76,7 +76,8 @@ fn not_archived_event() -> Event {
     }
 }
 
-fn has_drain_failed(snapshot: &Snapshot) -> bool {
+/// Whether the former leader is about to exit with unarchived segments.
+pub(crate) fn has_drain_failed(snapshot: &Snapshot) -> bool {
     let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
     members.any(|member| member.archive.as_ref().is_some_and(|it| it.drain_failed))
 }

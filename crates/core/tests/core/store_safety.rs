@@ -368,6 +368,23 @@ fn the_backup_of_a_stopped_database_is_checked() {
 }
 
 #[test]
+fn a_successful_check_does_not_hide_a_failed_backup() {
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    scene.settle();
+    scene.complete("a", &["a"]);
+    scene.pass(24 * 60);
+    scene.answer(&json!({"failed": "the store is full"}));
+    scene.world.database.spec.stopped = true;
+    scene.world.objects.pods.clear();
+    plan(&mut scene);
+    for outcome in [json!({"failed": "403"}), json!("done")] {
+        scene.presence = Some(outcome);
+        scene.pass(60);
+    }
+    scene.assert("Protected", "False BackupFailed");
+}
+
+#[test]
 fn an_archive_failure_during_the_shutdown_is_reported() {
     for is_deleted in [false, true] {
         let mut scene = protected();

@@ -10,6 +10,7 @@ from contextlib import suppress
 from sdk import later, members, refuse
 
 ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
+TLS_ALERT = b"\x15"
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
 
 
@@ -32,6 +33,16 @@ def record_addresses():
             os.rename(file.name, ADDRESSES)
 
 
+def is_other_protocol(address):
+    """Whether the server answers in clear text, as the metrics port of an unrelated pod does."""
+    from socket import create_connection
+
+    with suppress(OSError), create_connection((address, PEER_PORT), 2) as connection:
+        connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        return connection.recv(1) not in (b"", TLS_ALERT)
+    return False
+
+
 def has_peer_key(address, key_file):
     """Whether the server at this address presents the public key of our own certificate."""
     import ssl
@@ -49,7 +60,11 @@ def has_peer_key(address, key_file):
             with context.wrap_socket(connection) as peer:
                 return public_key in peer.getpeercert(True)
         except TimeoutError:
-            later(f"the original ring may still run: {address}:{PEER_PORT} does not complete TLS")
+            if not is_other_protocol(address):
+                later(
+                    f"the original ring may still run: {address}:{PEER_PORT} does not complete TLS."
+                    f" If this volume is not a copy, remove {ADDRESSES} in this pod"
+                )
     return False
 
 

@@ -271,7 +271,11 @@ async fn log(pilot: &Pilot, rest: &str, request: Request<Incoming>) -> io::Resul
             Err(response) => return Ok(response),
         },
         (Method::POST, None) if rest.is_empty() => match body(request).await {
-            Ok(report) => pilot.update(|state| state.archive = Some(report)),
+            Ok(report) => pilot.update(|state| {
+                if !state.archive.as_ref().is_some_and(|it| it.drain_failed) {
+                    state.archive = Some(report);
+                }
+            }),
             Err(response) => return Ok(response),
         },
         (Method::GET, Some(file)) => {
