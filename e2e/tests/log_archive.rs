@@ -180,7 +180,7 @@ fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
             })
         };
         ensure!(check()? == "Present", source.story());
-        toolbox.shell("rm -r /store/*/source")?;
+        toolbox.shell("rm -r /store/*/source/*")?;
         ensure!(check()? == "Damaged", source.story());
         wait_for_reason(source, "ArchiveDamaged")?;
         source.wait_true("Protected")?;

@@ -48,7 +48,7 @@ pub(super) fn advance(
     let job = format!("{JOB_PREFIX}{due}");
     let is_overdue = facts
         .mover
-        .and_then(|pod| pod.creation_timestamp())
+        .and_then(kube::ResourceExt::creation_timestamp)
         .is_some_and(|start| since(start.0, facts.now) > TIMEOUT_SECONDS);
     let (result, message) = match mover::run(facts, &job) {
         Some(Run::Ended(Outcome::Done, _)) => (BackupCheckResult::Present, None),
