@@ -7,7 +7,6 @@ use backlot_api::backup::Taken;
 use backlot_api::job::{Outcome, Task};
 use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
-use kube::ResourceExt as _;
 
 use super::mover::{self, Run, Work};
 use super::{Facts, Step, Subject, archiver, is_open, since, taken};
