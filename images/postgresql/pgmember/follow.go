@@ -2,7 +2,10 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -190,6 +193,9 @@ func explainMissingStream(req request) error {
 		// The receiver fails in any case, so its failures do not justify a rebuild.
 		return later("the volume has no room for WAL; raise spec.storage.size")
 	}
+	if reason == "" && mayHaveWAL && leader.hasRemoved(w.segmentName(end.timeline, end.lsn)) {
+		reason = walRemoved
+	}
 	if reason != "" && receiverKeepsFailing() {
 		return needsClone(req, reason)
 	}
@@ -199,6 +205,18 @@ func explainMissingStream(req request) error {
 		}
 	}
 	return pending("the member does not receive WAL yet")
+}
+
+// hasRemoved requests a WAL segment from the server. A valid slot does not prove that the segment
+// exists: a standby's feedback can move an invalidated slot back to WAL that is already gone.
+func (c conninfo) hasRemoved(segment string) bool {
+	directory := os.Getenv("DB_SCRATCH")
+	// pg_receivewal resumes at a partial file, and stores nothing if its size is wrong.
+	if os.WriteFile(filepath.Join(directory, segment+".partial"), []byte{0}, 0o600) != nil {
+		return false
+	}
+	_, err := run("timeout", "5", "pg_receivewal", "-wn", "-d", string(c), "-D", directory)
+	return err != nil && strings.Contains(err.Error(), "has already been removed")
 }
 
 // receiverKeepsFailing waits for two receivers to exit, now that the leader is known to be
