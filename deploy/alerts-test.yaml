@@ -3,7 +3,7 @@ rule_files: [chart/alerts.yaml]
 tests:
   - interval: 1m
     input_series:
-      - {series: 'backlot_database_unavailable{job="backlot-operator", database="a/ill", reason="NoLeader"}', values: 1x10}
+      - {series: 'backlot_database_unavailable{job="backlot-operator", database="a/ill", reason="NoWritableLeader"}', values: 1x10}
       - {series: 'backlot_database_unavailable{job="backlot-operator", database="a/new", reason="Restoring"}', values: 1x10}
     promql_expr_test:
       - {eval_time: 1m, expr: &all 'count by (alertname, database, member) (ALERTS{alertstate="firing", alertname!="BacklotOperatorAway"})', exp_samples: []}
@@ -75,10 +75,10 @@ tests:
       - {eval_time: 3m, expr: *all, exp_samples: [{labels: '{alertname="BacklotBackupFailedItsTrial", database="a/ill"}', value: 1}]}
   - interval: 1m
     input_series:
-      - {series: 'backlot_database_unprotected{job="backlot-operator", database="a/ill", reason="LogBehind"}', values: 1x20}
+      - {series: 'backlot_database_unprotected{job="backlot-operator", database="a/ill", reason="LogArchiveLagging"}', values: 1x20}
     promql_expr_test:
       - {eval_time: 5m, expr: *all, exp_samples: []}
-      - {eval_time: 11m, expr: *all, exp_samples: [{labels: '{alertname="BacklotLogBehind", database="a/ill"}', value: 1}]}
+      - {eval_time: 11m, expr: *all, exp_samples: [{labels: '{alertname="BacklotLogArchiveLagging", database="a/ill"}', value: 1}]}
   - interval: 1m
     input_series:
       - {series: 'backlot_leader_epoch{job="backlot-operator"}', values: 3x15 0x20}
@@ -91,7 +91,7 @@ tests:
       - {series: 'backlot_hub_site_connected{job="backlot-hub", site="west"}', values: 0x20}
       - {series: 'backlot_hub_rollout_halted{job="backlot-hub", rollout="patch"}', values: 0x10 1x10}
     promql_expr_test:
-      - {eval_time: 5m, expr: &hub 'count(ALERTS{alertstate="firing", alertname=~"BacklotSiteAway|BacklotRolloutHalted"})', exp_samples: []}
+      - {eval_time: 5m, expr: &hub 'count(ALERTS{alertstate="firing", alertname=~"BacklotSiteUnreachable|BacklotRolloutHalted"})', exp_samples: []}
       - {eval_time: 15m, expr: *hub, exp_samples: [{value: 2}]}
   - interval: 1m
     input_series:

@@ -11,7 +11,7 @@ groups:
           summary: "Nobody can write to {{ $labels.database }}: see its condition Available."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotDatabaseNotReady
-        expr: max by (database) (backlot_database_unready{job="backlot-operator", reason!~"Stopped|AwaitsApproval|Restoring|Loading"})
+        expr: max by (database) (backlot_database_unready{job="backlot-operator", reason!~"Stopped|WaitingForApproval|Restoring|Loading"})
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -89,8 +89,8 @@ groups:
         annotations:
           summary: "A backup of {{ $labels.database }} could not be restored."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
-      - alert: BacklotLogBehind
-        expr: max by (database) (backlot_database_unprotected{job="backlot-operator", reason="LogBehind"})
+      - alert: BacklotLogArchiveLagging
+        expr: max by (database) (backlot_database_unprotected{job="backlot-operator", reason="LogArchiveLagging"})
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -98,7 +98,7 @@ groups:
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
   - name: backlot-hub
     rules:
-      - alert: BacklotSiteAway
+      - alert: BacklotSiteUnreachable
         expr: max by (site) (backlot_hub_site_connected{job="backlot-hub"}) == 0
         for: 10m
         labels: {severity: warning}

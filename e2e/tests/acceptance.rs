@@ -150,7 +150,7 @@ fn node_dies_during_a_resize(scene: &Scene, loads: &mut [Load]) -> Result<()> {
         let memory = format!("{}Mi", load.memory(64)?);
         load.database
             .edit(&json!({"resources": {"memory": memory}, "storage": {"size": "1280Mi"}}))?;
-        load.wait_for_reason(&["VolumeGrowing", "Updating", "Resizing"])
+        load.wait_for_reason(&["VolumeExpanding", "Updating", "Resizing"])
     })?;
     reboot(scene, &NODES[1..2])?;
     each(loads, |load| {
@@ -244,7 +244,7 @@ fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
         load.database
             .edit(&json!({"version": "new", "members": profile.grown, "config": config}))?;
         if is_forbidden(load) {
-            load.wait_for_reason(&["UpgradeForbids"])?;
+            load.wait_for_reason(&["BlockedByUpgrade"])?;
             load.database.edit(&json!({"members": load.members}))?;
         }
         Ok(())

@@ -86,7 +86,7 @@ fn misbehave(scene: &Scene, class: &str) -> Result<()> {
         wait_for(&format!("found: {way} is told"), LIMIT, || {
             let ready = database.condition("Ready")?;
             Ok(ready.filter(|(_, reason, message)| {
-                reason == "FoundingFailed" && message.contains(said)
+                reason == "BootstrapFailed" && message.contains(said)
             }))
         })
         .with_context(|| database.story())?;

@@ -25,7 +25,7 @@ fn a_bad_edit_is_refused_and_reverting_recovers() -> Result<()> {
         refused(
             &database,
             &json!({"config": {key.clone(): value}}),
-            "SettingRefused",
+            "InvalidSetting",
             &profile.refused.message,
         )?;
         lose_pod(&scene, &database)?;
@@ -49,7 +49,7 @@ fn a_bad_edit_is_refused_and_reverting_recovers() -> Result<()> {
         refused(
             &database,
             &json!({"changes": {"window": {"schedule": "sundays", "duration": "1h"}}}),
-            "ChangePolicyRefused",
+            "InvalidChangePolicy",
             "five fields",
         )?;
         database.edit(&json!({"changes": null}))?;

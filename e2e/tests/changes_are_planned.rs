@@ -109,7 +109,7 @@ fn plan(load: &Load) -> Result<()> {
     database
         .kubectl
         .patch("database", &database.name, &approval)?;
-    load.wait_for_reason(&["WindowClosed"])?;
+    load.wait_for_reason(&["WaitingForMaintenanceWindow"])?;
     ensure!(load.containers()? == before, "a member did not wait");
 
     database.edit(&json!({"changes": {"window": {"schedule": "* * * * *"}}}))?;

@@ -83,14 +83,14 @@ fn take_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 
     let database = &load.database;
     database.edit(&json!({"version": "new"}))?;
     if point == Some(PointOfNoReturn::LastMember) {
-        load.wait_for_reason(&["AwaitsApproval"])?;
+        load.wait_for_reason(&["WaitingForApproval"])?;
         let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": database.get()?["status"]["plan"]["hash"]}}});
         database
             .kubectl
             .patch("database", &database.name, &approval)?;
     }
     if point == Some(PointOfNoReturn::UpgradeStep) {
-        load.wait_for_reason(&["AwaitsApproval"])?;
+        load.wait_for_reason(&["WaitingForApproval"])?;
         runs(load, new)?;
     } else {
         wait_for("a member on the new version", LIMIT, || {

@@ -104,7 +104,9 @@ fn cut_off(
     story.step("cut west off", || {
         cut(&east.cluster, &west.cluster)?;
         east.wait_for_site(west.name, "Away")?;
-        links.iter().try_for_each(|it| it.wait_says("SiteAway"))?;
+        links
+            .iter()
+            .try_for_each(|it| it.wait_says("SiteUnreachable"))?;
         show_all(east, "fleetdatabases")?;
         show_all(east, "databaselinks")
     })?;

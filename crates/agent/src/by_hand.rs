@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use backlot_standard::layout;
 use backlot_standard::manifest::Manifest;
-use backlot_standard::request::{Reason, Request};
+use backlot_standard::request::{CallReason, Request};
 use backlot_standard::verb::{Lane, Verb};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
@@ -161,7 +161,7 @@ fn make_request(
         verb,
         operation_id: format!("by-hand/{}", verb.name()),
         attempt: 1,
-        reason: Reason::Restart,
+        reason: CallReason::Restart,
         subject: None,
         via: None,
         params: Map::new(),

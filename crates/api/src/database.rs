@@ -282,6 +282,12 @@ pub struct DatabaseStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::any_object")]
     pub accepted_spec: Option<Box<DatabaseSpec>>,
+    /// Whether the current spec was refused. The `Ready` condition has the cause.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub spec_refused: bool,
+    /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unapplied_settings: Vec<String>,
     /// What that spec reserves, as quotas count it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub footprint: Option<Footprint>,
@@ -327,6 +333,13 @@ pub struct DatabaseStatus {
     /// Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
+}
+
+impl Database {
+    /// Whether the operator refused the spec that it last observed.
+    pub fn is_spec_refused(&self) -> bool {
+        self.status.as_ref().is_some_and(|it| it.spec_refused)
+    }
 }
 
 /// Name of the binding Secret, in the Database's namespace.

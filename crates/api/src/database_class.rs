@@ -118,4 +118,7 @@ pub struct InspectedVersion {
     /// Why the image cannot be used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Version of the image standard that the image requires, if the operator does not support it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub required_standard: Option<String>,
 }

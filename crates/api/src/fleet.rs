@@ -64,6 +64,9 @@ pub struct FleetDatabaseStatus {
     /// Ready of wanted members, e.g. `3/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_members: Option<String>,
+    /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unapplied_settings: Vec<String>,
     /// Zones that have members; none where nodes name none.
     pub zones: Vec<String>,
     /// What it takes; of one that is stopped only the volumes.

@@ -213,6 +213,9 @@ pub struct RolloutStatus {
     /// Sites whose Databases were chosen.
     #[schemars(with = "Vec<String>")]
     pub sites: BTreeSet<String>,
+    /// Selected sites that have not been reachable yet, so their Databases are unknown.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending_sites: Vec<String>,
     /// The Databases.
     pub targets: Vec<Target>,
     /// Complete; Halted while it needs a person.
@@ -304,7 +307,7 @@ pub enum Hold {
     /// Its owner, its window, or something else that is not the change's doing.
     Waiting,
     /// Its site does not answer.
-    SiteAway,
+    SiteUnreachable,
     /// It is done, and was last seen worse than before.
     Unwell,
 }

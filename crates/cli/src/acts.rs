@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 
 use anyhow::{Result, anyhow, ensure};
+use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
+use backlot_api::reason::has_reason;
 use backlot_api::{Database, Operation, labels};
 use backlot_core::origin;
-use backlot_core::status::{NEEDS_A_PERSON, REFUSED};
+use backlot_core::status::NEEDS_A_PERSON;
 use backlot_core::stopping::is_stopped;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
@@ -55,6 +57,11 @@ pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Resul
     Ok(())
 }
 
+/// The operator refused the spec. Contains the summary from the status.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct SpecRefused(String);
+
 /// Sets `spec.stopped`, and waits until it holds.
 pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<()> {
     ensure!(
@@ -76,7 +83,7 @@ pub async fn set_stopped(client: Client, named: Named, stopped: bool) -> Result<
         return outcome.inspect(|()| println!("{name} is stopped"));
     }
     outcome.map_err(|error| {
-        if error.to_string().starts_with(REFUSED) {
+        if error.is::<SpecRefused>() {
             error.context(format!("{name} starts, by the spec that was accepted last"))
         } else {
             error
@@ -101,7 +108,7 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
             news.tell(summary);
             ensure!(stopped || !is_held(&database, status), Held);
             let obstacle = find(&status.conditions, "Degraded")
-                .filter(|it| it.status == "True" && NEEDS_A_PERSON.contains(&&*it.reason));
+                .filter(|it| it.status == "True" && has_reason(it, &NEEDS_A_PERSON));
             hopeless = if obstacle.is_some() { hopeless + 1 } else { 0 };
             ensure!(hopeless < PATIENCE, "it does not go on without you");
             // An approval changes no generation.
@@ -124,7 +131,7 @@ fn is_held(database: &Database, status: &DatabaseStatus) -> bool {
         || status
             .conditions
             .iter()
-            .any(|it| it.reason == "AwaitsBackup")
+            .any(|it| it.reason == Reason::WaitingForBackup)
 }
 
 /// An error where waiting would be of no use.
@@ -138,9 +145,9 @@ fn is_done(database: &Database) -> Result<bool> {
     }
     let status = database.status.clone().unwrap_or_default();
     let summary = status.summary.unwrap_or_default();
-    ensure!(!summary.starts_with(REFUSED), summary);
+    ensure!(!status.spec_refused, SpecRefused(summary));
     if origin::told(database).is_some_and(|it| it.status != "True") {
-        let damaged = origin::told(database).filter(|it| it.reason == "VerificationFailed");
+        let damaged = origin::told(database).filter(|it| it.reason == Reason::VerificationFailed);
         return damaged.map_or(Ok(false), |it| {
             Err(anyhow!("the copy is damaged: {}", it.message))
         });

@@ -1,6 +1,7 @@
 //! `backlot fleet link`: shows a link, and edits its spec as a person would.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use backlot_api::Reason;
 use backlot_api::link::{DatabaseLink, DatabaseLinkStatus, Family, Side};
 use clap::Subcommand;
 use kube::api::{Patch, PatchParams};
@@ -29,14 +30,14 @@ pub enum Verb {
 }
 
 /// Reasons that pass by themselves.
-const PASSING: [&str; 7] = [
-    "CatchingUp",
-    "Connecting",
-    "Lagging",
-    "MembersNotReady",
-    "Seeding",
-    "SwitchingOver",
-    "WaitsForSite",
+const PASSING: [Reason; 7] = [
+    Reason::CatchingUp,
+    Reason::Connecting,
+    Reason::Lagging,
+    Reason::MembersNotReady,
+    Reason::Seeding,
+    Reason::SwitchingOver,
+    Reason::WaitingForSite,
 ];
 
 const STAYS: &str = "A switchover stays asked for, and begins when it can. To withdraw it, switch over to the present writer.";
@@ -79,12 +80,14 @@ pub async fn run(
             news.tell("it is in the link's spec, and waits for the hub".to_owned());
             continue;
         };
-        let reason = status.condition("Ready").map_or("", |it| &it.reason);
+        let reason = status
+            .condition("Ready")
+            .map_or(Reason::Unrecognized, Reason::of);
         let is_done = reason
             == if is_forced {
-                "NeedsReseed"
+                Reason::NeedsReseed
             } else {
-                "Replicating"
+                Reason::Replicating
             };
         ensure!(
             is_done || PASSING.contains(&reason),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, Revision, TakenRequest};
 use backlot_api::labels;
 use backlot_standard::config::Apply;
@@ -45,7 +46,7 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     let cluster_uid = match (&stored, secret) {
         (Some(uid), Some(secret)) if !belongs_to(secret, uid) => {
             return Err(refuse(
-                "SecretOfAnotherCluster",
+                Reason::SecretIdentityMismatch,
                 format!(
                     "Secret {secret_name} does not belong to this cluster ({uid}). Restore the \
                      right one from a backup"
@@ -63,7 +64,7 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     {
         let claim = claim.name_any();
         return Err(refuse(
-            "VolumesOfAnotherCluster",
+            Reason::VolumeIdentityMismatch,
             format!(
                 "claim {claim} holds data of another cluster, and its Secret {secret_name} is missing \
                  or belongs to a different database. To keep the data, run kubectl backlot adopt {name}; \
@@ -102,7 +103,7 @@ fn is_whole(
     let message = format!(
         "Secret {name} is of a copy that is not whole, or was never masked. Delete it and the claims labelled {label}={cluster_uid}, then restore again"
     );
-    Err(refuse("RestoreInterrupted", message))
+    Err(refuse(Reason::RestoreInterrupted, message))
 }
 
 /// The cluster of the Secret that an earlier Database of this name left.
@@ -116,7 +117,7 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
     let wanted = &snapshot.database.spec.class;
     if class != wanted {
         return Err(refuse(
-            "RetainedDataOfAnotherClass",
+            Reason::RetainedClassMismatch,
             format!(
                 "volumes and Secret {secret_name} of an earlier Database {name} of class {class} \
                  are still here, not {wanted}. Choose another name, or delete the Secret and the \
@@ -127,7 +128,7 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
     let uid = label(secret, labels::CLUSTER_UID).map(ToOwned::to_owned);
     uid.ok_or_else(|| {
         refuse(
-            "SecretOfAnotherCluster",
+            Reason::SecretIdentityMismatch,
             format!(
                 "Secret {secret_name} has no label {}, so whose keys it holds is unknown. Restore \
                  the right one from a backup, or delete it",
@@ -170,7 +171,7 @@ pub(crate) fn check_adopted(
     missing
         .map(|_| {
             refuse(
-                "RetainedVolumesMissing",
+                Reason::RetainedVolumesMissing,
                 format!(
                     "Secret {secret} tells of a founded cluster, but none of its volumes is here. \
                      Restore the claims {database}-*, or delete the Secret to begin with an empty \

@@ -4,6 +4,7 @@
 //! Invariants: no old claim is touched; the old keys are copied before they are replaced; credentials stay. Until the
 //! Secret is transferred, the switch is abandoned if the staged cluster is no longer intact.
 
+use backlot_api::Reason;
 use backlot_api::protection::InPlace;
 use backlot_api::{Database, DatabaseStatus, labels};
 use kube::ResourceExt as _;
@@ -12,19 +13,19 @@ use serde_json::json;
 use crate::build::Kind;
 use crate::cluster::comes_up;
 use crate::conditions::Conditions as _;
-use crate::origin::{PROTECTED, RESTORING, pending_switch};
+use crate::origin::{PROTECTED, pending_switch};
 use crate::plan::{Plan, Succession, Target, Write};
 use crate::reason::{Activity, paused, stuck, working};
 use crate::snapshot::{Counterpart, Snapshot, belongs_to};
 use crate::stopping::final_archive;
-use crate::{deletion, names, pods, staging, stopping, validate};
+use crate::{deletion, names, pods, staging, validate};
 
 /// Whether a staged cluster is verified, stopped and intact.
 pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
     let available = staged.database.find_condition("Available");
     let mut claims = staged.claims.iter();
     staging::is_verified(&staged.database)
-        && available.is_some_and(|it| it.reason == stopping::STOPPED)
+        && available.is_some_and(|it| it.reason == Reason::Stopped)
         && staged.database.metadata.deletion_timestamp.is_none()
         && staged.secret.is_some()
         && !staged.claims.is_empty()
@@ -54,7 +55,7 @@ pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<
             let message = format!(
                 "the node of pod {name} is unreachable. If it is lost, make sure that it stays off, and delete its Node object"
             );
-            stuck("PodTerminating", message)
+            stuck(Reason::PodTerminating, message)
         });
         pods::overdue(pod, snapshot.now).or(unreachable)
     })
@@ -95,15 +96,18 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
                     target: Target::of(Kind::Claim, claim),
                     patch: json!({"metadata": {"labels": {labels::DATABASE: name}}}),
                 }));
-            working(RESTORING, "the restored volumes are being transferred")
+            working(
+                Reason::Restoring,
+                "the restored volumes are being transferred",
+            )
         }
-        Phase::TransferStatus(_) => working(RESTORING, "the restored members are starting"),
+        Phase::TransferStatus(_) => working(Reason::Restoring, "the restored members are starting"),
         Phase::Abandon => working(
-            RESTORING,
+            Reason::Restoring,
             "the restored cluster was deleted; the old members start again",
         ),
         Phase::Interrupted => stuck(
-            "RestoreInterrupted",
+            Reason::RestoreInterrupted,
             "the staging Database was removed during the switch. Go back to the old data (docs/backup.md)",
         ),
     };
@@ -122,24 +126,24 @@ fn transfer_secret(
     let name = names::cluster_secret(&database);
     let secret = snapshot.objects.secret.as_ref();
     if snapshot.database.spec.paused {
-        return paused("Paused", "spec.paused is set: the restore waits");
+        return paused(Reason::Paused, "spec.paused is set: the restore waits");
     }
     if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
         let message = format!(
             "Secret {name} is missing or belongs to a different database. Restore it from a backup"
         );
-        return stuck("SecretMissing", message);
+        return stuck(Reason::SecretMissing, message);
     }
     if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.since.as_ref())
         && final_archive::applies(&snapshot.database, &wanted.manifest)
         && final_archive::is_pending(snapshot, since.0, plan)
     {
-        return working(RESTORING, final_archive::WAITING);
+        return working(Reason::Restoring, final_archive::WAITING);
     }
     let why = "the Database is restored in place";
     if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
         return unstoppable_pod(snapshot, &restore.replaces)
-            .unwrap_or_else(|| working(RESTORING, left));
+            .unwrap_or_else(|| working(Reason::Restoring, left));
     }
     plan.writes.push(Write::Succession(Succession {
         name,
@@ -148,7 +152,7 @@ fn transfer_secret(
         old: restore.replaces.clone(),
         new: restore.cluster_uid.clone(),
     }));
-    working(RESTORING, "the old keys are being set aside")
+    working(Reason::Restoring, "the old keys are being set aside")
 }
 
 /// Applies the end of a switch to the status.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use backlot_api::Reason;
 use backlot_api::database_class::{ClassVersion, DatabaseClassStatus, InspectedVersion};
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
 use backlot_standard::changes::{PointOfNoReturn, Resource};
@@ -21,13 +22,12 @@ use crate::founding_record::FoundingRecord;
 use crate::reason::counted;
 use crate::snapshot::{ImageFacts, UsableImage, annotation};
 
-const SPEAKS: &str = "this operator speaks";
-
-/// Whether an image was refused by an operator of another standard, as when one upgrade brings both.
-pub fn is_refused_by_another(version: &InspectedVersion) -> bool {
-    let ours = format!("{SPEAKS} {}. ", backlot_standard::STANDARD);
-    let error = version.error.as_deref().unwrap_or_default();
-    error.contains(SPEAKS) && !error.contains(&ours)
+/// Whether an earlier operator refused the image for a standard version that this one supports.
+pub fn needs_reinspection(version: &InspectedVersion) -> bool {
+    version
+        .required_standard
+        .as_deref()
+        .is_some_and(backlot_standard::supports)
 }
 
 /// Versions whose image was not inspected yet, or only under another reference.
@@ -63,10 +63,14 @@ pub fn judge(
     if !backlot_standard::supports(standard) {
         let ours = backlot_standard::STANDARD;
         let error = format!(
-            "standard `{standard}` needed, {SPEAKS} {ours}. Upgrade the operator, or use \
+            "standard `{standard}` needed, this operator speaks {ours}. Upgrade the operator, or use \
              an image for {ours}"
         );
-        return (refused(version, error), None);
+        let inspected = InspectedVersion {
+            required_standard: Some(standard.to_owned()),
+            ..refused(version, error)
+        };
+        return (inspected, None);
     }
     let manifest = match serde_json::from_value::<Manifest>(manifest.clone()) {
         Ok(manifest) => manifest,
@@ -87,6 +91,7 @@ pub fn judge(
         engine: Some(manifest.engine.clone()),
         engine_version: Some(manifest.version.clone()),
         error: None,
+        required_standard: None,
     };
     let name = image_name(&manifest.engine, &manifest.version, &pinned_image);
     let spec = DatabaseImageSpec {
@@ -203,7 +208,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     let refused = |reason, message| ImageFacts::Refused { reason, message };
     let Some(class) = class else {
         return refused(
-            "ClassNotFound",
+            Reason::ClassNotFound,
             format!(
                 "spec.class: there is no DatabaseClass {wanted}. List them: kubectl get \
                  databaseclasses"
@@ -226,7 +231,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
             .collect();
         let chosen = chosen.cloned().unwrap_or_default();
         return refused(
-            "VersionNotFound",
+            Reason::VersionNotFound,
             format!(
                 "spec.version: {wanted} has no version {chosen}; it has {}",
                 known.join(", ")
@@ -239,11 +244,11 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     let mut known = class.status.iter().flat_map(|status| &status.versions);
     let Some(inspected) = known.find(is_it) else {
         let message = format!("image {} is being inspected", version.image);
-        return refused("ImageNotInspected", message);
+        return refused(Reason::ImageNotInspected, message);
     };
     if let Some(error) = &inspected.error {
         return refused(
-            "ImageRefused",
+            Reason::ImageRefused,
             format!("image {} refused: {error}", version.image),
         );
     }
@@ -254,7 +259,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
             ..usable(&image, pinned, &version.version)
         })),
         None => refused(
-            "ImageNotInspected",
+            Reason::ImageNotInspected,
             format!("image {} is to be inspected again", version.image),
         ),
     }
@@ -381,11 +386,11 @@ pub fn class_status(
         .collect();
     let is_ready = !usable.is_empty() && pending.is_empty() && errors.is_empty();
     let (reason, message) = match (pending.first(), errors.first(), usable.is_empty()) {
-        (Some(first), _, _) => ("Inspecting", first.clone()),
-        (None, Some(_), _) => ("ImageRefused", errors.join("; ")),
-        (None, None, true) => ("NoVersions", "no version is usable".to_owned()),
+        (Some(first), _, _) => (Reason::Inspecting, first.clone()),
+        (None, Some(_), _) => (Reason::ImageRefused, errors.join("; ")),
+        (None, None, true) => (Reason::NoVersions, "no version is usable".to_owned()),
         (None, None, false) => (
-            "Inspected",
+            Reason::Inspected,
             counted(usable.len(), "version is usable", "versions are usable"),
         ),
     };
@@ -401,7 +406,7 @@ pub fn class_status(
     let ready = Condition {
         type_: "Ready".to_owned(),
         status: status.to_owned(),
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message,
         observed_generation: class.metadata.generation,
         last_transition_time: previous.map_or(Time(now), |it| it.last_transition_time.clone()),

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision};
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::operation::{Act, OperationReport, OperationRequest};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, Role};
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::{RunsOn, Verb, VerbRule};
@@ -85,11 +86,11 @@ pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &Memb
         let limit = i64::from(manifest.startup.max_seconds);
         let started = status.engine.started_at;
         status.engine.phase == EnginePhase::Starting
-            && blocked.reason == "VerbFailed"
+            && blocked.reason == BlockReason::VerbFailed
             && started
                 .is_some_and(|started| (0..limit).contains(&(snapshot.now.as_second() - started)))
     };
-    !blocked.reason.starts_with("Waiting") && !is_starting()
+    !blocked.reason.parse().is_ok_and(BlockReason::is_waiting) && !is_starting()
 }
 
 /// The record of a member that has joined and does not serve yet.
@@ -431,7 +432,7 @@ impl<'a> Group<'a> {
         member: &str,
         id: &str,
         act: Act,
-        reason: Reason,
+        reason: CallReason,
         subject: &str,
     ) -> Operation {
         let via = self.survivors(subject).first().map(|via| via.name.clone());

@@ -11,10 +11,8 @@ use kube::Resource;
 pub const RECONCILING: &str = "Reconciling";
 /// Condition that is present while the spec cannot be applied without an intervention.
 pub const STALLED: &str = "Stalled";
-/// Reason of a condition that records a rejected write, and the suffix of its type.
+/// Suffix of the type of a condition that records a rejected write.
 pub const WRITE_REJECTED: &str = "WriteRejected";
-/// Reason of `Ready=False` when a rejected write is the only known problem.
-pub const NOT_FULLY_APPLIED: &str = "NotFullyApplied";
 
 /// A custom resource that has conditions.
 pub trait Conditions: Resource<DynamicType = ()> + Clone + PartialEq {

@@ -1,13 +1,14 @@
 //! How an Operation stands, and the conditions that say it.
 
 use backlot_api::Operation;
+use backlot_api::Reason;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// How an act stands.
 pub(crate) enum Course {
     Complete(String),
-    Waits(&'static str, String),
-    Refused(&'static str, String),
+    Waits(Reason, String),
+    Refused(Reason, String),
 }
 
 use Course::{Complete, Refused, Waits};
@@ -19,7 +20,7 @@ pub(crate) fn conditions(
     now: &Time,
 ) -> Vec<Condition> {
     let (complete, failed, reason, message) = match course {
-        Complete(message) => ("True", None, "Complete", message),
+        Complete(message) => ("True", None, Reason::Complete, message),
         Waits(reason, message) => ("False", None, reason, message),
         Refused(reason, message) => ("False", Some("True"), reason, message),
     };
@@ -29,7 +30,7 @@ pub(crate) fn conditions(
         Condition {
             type_: kind.to_owned(),
             status: status.to_owned(),
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message: message.clone(),
             observed_generation: operation.metadata.generation,
             last_transition_time: same

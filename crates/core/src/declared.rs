@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;
 use backlot_api::database_object::{Applied, DatabaseObjectStatus};
 use backlot_api::{DatabaseObject, labels};
 use backlot_standard::config;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::objects::{ObjectAct, ObjectOutput};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -94,31 +95,36 @@ impl Facts<'_> {
         let output: ObjectOutput = match output {
             Ok(output) => output,
             Err(why) if question.act == ObjectAct::Drop => {
-                return self.tell(None, Err(refuse("DropRefused", why)));
+                return self.tell(None, Err(refuse(Reason::DropRefused, why)));
             }
-            Err(why) => return self.tell(None, Err(refuse("EngineRefuses", why))),
+            Err(why) => return self.tell(None, Err(refuse(Reason::RejectedByEngine, why))),
         };
         let what = format!("{} {}", self.object.spec.kind, self.object.engine_name());
         let is_same = output.exists && self.applied().is_some_and(|it| it.id == output.id);
         let drift = drift(&question.values, &output);
         let drifted = |why: String| {
             refuse(
-                "Drifted",
+                Reason::Drifted,
                 format!("{what} {why}. To apply the spec, give spec.requestId a new value"),
             )
         };
         let (applied, outcome) = match (question.act, drift) {
             (ObjectAct::Drop, _) if is_same => (
                 None,
-                Err(refuse("DropRefused", format!("{what} is still there"))),
+                Err(refuse(
+                    Reason::DropRefused,
+                    format!("{what} is still there"),
+                )),
             ),
             (ObjectAct::Drop, _) => return self.finalize(false),
-            (ObjectAct::Apply, Some(why)) => {
-                (None, Err(refuse("EngineRefuses", format!("{what} {why}"))))
-            }
-            (ObjectAct::Create, Some(why)) if !output.exists => {
-                (None, Err(refuse("EngineRefuses", format!("{what} {why}"))))
-            }
+            (ObjectAct::Apply, Some(why)) => (
+                None,
+                Err(refuse(Reason::RejectedByEngine, format!("{what} {why}"))),
+            ),
+            (ObjectAct::Create, Some(why)) if !output.exists => (
+                None,
+                Err(refuse(Reason::RejectedByEngine, format!("{what} {why}"))),
+            ),
             (ObjectAct::Create | ObjectAct::Apply, why) => {
                 let (cluster_uid, digest) = (question.cluster_uid.clone(), self.digest());
                 (
@@ -182,11 +188,11 @@ impl Facts<'_> {
         let (object, name) = (self.object, &self.object.spec.database);
         let snapshot = self.host().ok_or_else(|| {
             refuse(
-                "NoSuchDatabase",
+                Reason::DatabaseNotFound,
                 format!("spec.database: there is no Database {name} in this namespace"),
             )
         })?;
-        let waits = |why| refuse("ObjectPending", format!("Database {name} {why}"));
+        let waits = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
         let wanted = self
             .wanted
             .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
@@ -221,7 +227,7 @@ impl Facts<'_> {
                 .ok_or_else(|| waits("has no member that takes writes"))?,
             verb: Verb::Object,
             subject: None,
-            reason: Reason::Poll,
+            reason: CallReason::Poll,
             params: params
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
@@ -238,7 +244,7 @@ impl Facts<'_> {
     /// The settings in the engine's units, if the spec can be applied.
     fn values(&self, manifest: &Manifest) -> Result<BTreeMap<String, String>, Refusal> {
         let (spec, name) = (&self.object.spec, self.object.engine_name());
-        let refused = |why: String| refuse("ObjectRefused", format!("spec.{why}"));
+        let refused = |why: String| refuse(Reason::InvalidObject, format!("spec.{why}"));
         let Some(kind) = manifest.objects.get(&spec.kind) else {
             let kinds = manifest
                 .objects

@@ -5,6 +5,7 @@
 //! Garbage collection removes what it owns, and volumes
 //! and Secret have no owner.
 
+use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;
 use backlot_api::labels;
 use kube::ResourceExt;
@@ -40,17 +41,17 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
     if !plan.writes.is_empty() {
         // Nothing looks after the volumes any more once the finalizer is gone.
         let message = "sets the volumes' reclaim policy first".to_owned();
-        plan.activities.push(working("Deleting", message));
+        plan.activities.push(working(Reason::Deleting, message));
         return plan;
     }
     if let Some(left) = archive_log(snapshot, &cluster_uid, &mut plan) {
-        plan.activities.push(working("Deleting", left));
+        plan.activities.push(working(Reason::Deleting, left));
         return plan;
     }
     if database.spec.deletion_policy == DeletionPolicy::Delete
         && let Some(left) = delete_everything(snapshot, &cluster_uid, &mut plan)
     {
-        plan.activities.push(working("Deleting", left));
+        plan.activities.push(working(Reason::Deleting, left));
         return plan;
     }
     let rest: Vec<_> = database

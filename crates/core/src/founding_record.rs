@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{Founder, MemberRecord, Revision, TakenRequest, UpgradeRecord};
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
@@ -94,7 +95,7 @@ pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusa
     let text = secret.and_then(|secret| annotation(secret, labels::FOUNDED));
     text.map(serde_json::from_str).transpose().map_err(|error| {
         refuse(
-            "FoundingRecordUnreadable",
+            Reason::BootstrapRecordUnreadable,
             format!(
                 "Secret {}: annotation {} cannot be read ({error}). Restore the Secret from a backup",
                 names::cluster_secret(&snapshot.database.name_any()),

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, HeldPlan, Window};
 use backlot_api::labels;
 use jiff::{SignedDuration, Timestamp};
@@ -42,7 +43,7 @@ pub(crate) fn why_held(
         let message = format!(
             "kubectl backlot approve {name} {hash} -n {namespace} lets this begin: {what}.{point}"
         );
-        return Some(paused("AwaitsApproval", message));
+        return Some(paused(Reason::WaitingForApproval, message));
     }
     plan.point_of_no_return
         .as_ref()
@@ -70,7 +71,7 @@ pub(crate) fn lacks_backup(
     let message = format!(
         "{what} waits for a backup not older than {age}: kubectl backlot backup {name} -n {namespace}"
     );
-    (!is_fresh).then(|| paused("AwaitsBackup", message))
+    (!is_fresh).then(|| paused(Reason::WaitingForBackup, message))
 }
 
 /// When the window opens next; `None` while it is open.
@@ -104,6 +105,6 @@ pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
     let all = window
         .into_iter()
         .chain(age.map(|why| format!("backupMaxAge: {why}")));
-    all.map(|why| refuse("ChangePolicyRefused", format!("spec.changes.{why}")))
+    all.map(|why| refuse(Reason::InvalidChangePolicy, format!("spec.changes.{why}")))
         .collect()
 }

@@ -1,5 +1,6 @@
 //! How changed pod defaults reach existing members without causing an outage.
 
+use backlot_api::Reason;
 use backlot_api::database::{MemberRecord, Revision};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -61,7 +62,7 @@ pub(crate) fn use_default_nodes(
                 let message = format!(
                     "pod {name}: cannot determine which nodes can mount volume {volume}, retrying: {error}"
                 );
-                plan.activities.push(stuck("PodNotStarting", message));
+                plan.activities.push(stuck(Reason::PodNotStarting, message));
             }
             None => plan.questions.push(Question::Reach {
                 volume,

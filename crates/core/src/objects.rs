@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DeletionPolicy, GroupStatus, MemberRecord, Revision};
 use backlot_api::{Shared, labels};
 use backlot_standard::request::MemberState;
@@ -44,12 +45,12 @@ pub(crate) fn cluster_secret(
             plan.writes
                 .extend(build::restored_secret(secret).map(Write::Create));
             plan.events.push(Event {
-                reason: "SecretRestored",
+                reason: Reason::SecretRestored,
                 message: format!("Secret {name} was deleted and is put back"),
             });
         } else {
             plan.activities.push(stuck(
-                "SecretMissing",
+                Reason::SecretMissing,
                 format!(
                     "Secret {name} is gone. Members keep running; keys and passwords of live data \
                      are never made anew. Restore it with kubectl backlot adopt, or from a backup"
@@ -76,7 +77,7 @@ pub(crate) fn cluster_secret(
     if !lost.is_empty() {
         let names: Vec<_> = lost.into_keys().collect();
         plan.activities.push(stuck(
-            "CredentialMissing",
+            Reason::CredentialMissing,
             format!(
                 "Secret {} lacks {}. Credentials of live data are never made anew. Restore the \
                  Secret from a backup",
@@ -118,7 +119,7 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let message = format!(
         "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to {then}"
     );
-    Some(stuck("SecretUnreadable", message))
+    Some(stuck(Reason::SecretUnreadable, message))
 }
 
 /// Whether a member's pod still runs an image that has no such credential.
@@ -263,7 +264,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         if !belongs_to(claim, &group.wanted.cluster_uid) {
             may_run = false;
             plan.activities.push(stuck(
-                "NameTaken",
+                Reason::NameConflict,
                 format!(
                     "claim {name} exists and is not of this cluster. Delete it, or rename the \
                      Database"
@@ -272,7 +273,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         } else if claim.metadata.deletion_timestamp.is_some() {
             may_run &= group.snapshot.objects.pod(&member.name).is_some();
             plan.activities.push(stuck(
-                "VolumeTerminating",
+                Reason::VolumeTerminating,
                 format!(
                     "claim {name} of {} was deleted by somebody and goes as soon as its pod does. \
                      Save its data while the member runs",
@@ -296,13 +297,12 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     let may_go = !group.is_volume_deleted(name);
     if pod.metadata.deletion_timestamp.is_some() {
         let overdue = pods::overdue(pod, group.snapshot.now);
-        plan.activities
-            .push(overdue.unwrap_or_else(|| {
-                working("PodTerminating", format!("pod {name} is terminating"))
-            }));
+        plan.activities.push(overdue.unwrap_or_else(|| {
+            working(Reason::PodTerminating, format!("pod {name} is terminating"))
+        }));
     } else if !belongs_to(pod, &group.wanted.cluster_uid) {
         plan.activities.push(stuck(
-            "NameTaken",
+            Reason::NameConflict,
             format!(
                 "pod {name} exists and is not of this cluster. Delete it, or rename the Database"
             ),
@@ -325,11 +325,11 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if let Some(why) = pods::lasting_trouble(pod, group.snapshot.now) {
         let claim = volumes::why_unbound(group, name, &why).unwrap_or_default();
         let message = format!("pod {name}: {why}{claim}");
-        plan.activities.push(stuck("PodNotStarting", message));
+        plan.activities.push(stuck(Reason::PodNotStarting, message));
     } else if label(pod, labels::COMPONENT) != Some(component) {
         let key = labels::COMPONENT;
         plan.activities.push(stuck(
-            "PodRelabelled",
+            Reason::PodRelabelled,
             format!(
                 "pod {name} has lost its label, so no Service and no budget knows it. Put it back: \
                  kubectl label pod {name} --overwrite {key}={component}"
@@ -389,7 +389,7 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
     };
     let Some(image) = group.snapshot.images.get(&revision.image) else {
         plan.activities.push(working(
-            "ImageNotInspected",
+            Reason::ImageNotInspected,
             format!(
                 "{}: image {} is looked at again first",
                 member.name, revision.image
@@ -412,7 +412,7 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
     let has_status = status.is_some_and(|status| !status.groups.is_empty());
     if member.state == MemberState::Joined && has_status && !is_update {
         plan.events.push(Event {
-            reason: "PodReplaced",
+            reason: Reason::PodReplaced,
             message: format!("pod {} was gone and is made again", member.name),
         });
     }

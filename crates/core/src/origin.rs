@@ -1,6 +1,7 @@
 //! What a cluster begins with, and what follows for its clients while that is under way.
 
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_api::protection::BackupSettings;
 use backlot_api::protection::{InPlace, RestoreFrom};
 use backlot_standard::manifest::Manifest;
@@ -13,16 +14,6 @@ use crate::reason::{Activity, stuck, working};
 pub const PROTECTED: &str = "Protected";
 /// Condition of a Database: it began with a backup, and that was found sound.
 pub const RESTORED: &str = "Restored";
-/// Its reason meanwhile.
-pub(crate) const RESTORING: &str = "Restoring";
-/// Its reason after a failed attempt, until another one ends.
-pub(crate) const RETRYING: &str = "RestoreRetrying";
-/// Its reason when no further attempt is made, unless the spec is edited.
-pub(crate) const RESTORE_FAILED: &str = "RestoreFailed";
-/// Its reason when the data is there, and the engine calls it damaged.
-pub(crate) const VERIFICATION_FAILED: &str = "VerificationFailed";
-/// Reason of `Available`: all members are there and well, and only the restore keeps clients out.
-pub(crate) const LOADING: &str = "Loading";
 
 /// The last restore in place.
 pub(crate) fn in_place(database: &Database) -> Option<&InPlace> {
@@ -52,7 +43,7 @@ pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
 /// Whether the restore has failed for good with the current spec.
 pub(crate) fn has_failed(database: &Database) -> bool {
     told(database).is_some_and(|it| {
-        it.reason == RESTORE_FAILED && it.observed_generation == database.metadata.generation
+        it.reason == Reason::RestoreFailed && it.observed_generation == database.metadata.generation
     })
 }
 
@@ -72,7 +63,7 @@ pub(crate) fn unfinished(database: &Database) -> Option<&RestoreFrom> {
 }
 
 pub(crate) fn is_over(restored: &Condition) -> bool {
-    restored.status == "True" || restored.reason == VERIFICATION_FAILED
+    restored.status == "True" || restored.reason == Reason::VerificationFailed
 }
 
 /// The condition [`RESTORED`].
@@ -110,11 +101,13 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
 /// What a founder waits for that has no backup yet, if it is to have one.
 pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
     let (from, told) = (of(database)?, told(database));
-    Some(match told.filter(|told| told.reason != RESTORING) {
-        Some(told) if told.reason == RETRYING => stuck(RETRYING, told.message.clone()),
-        Some(told) => stuck(RESTORE_FAILED, told.message.clone()),
+    Some(match told.filter(|told| told.reason != Reason::Restoring) {
+        Some(told) if told.reason == Reason::RestoreRetrying => {
+            stuck(Reason::RestoreRetrying, told.message.clone())
+        }
+        Some(told) => stuck(Reason::RestoreFailed, told.message.clone()),
         None => working(
-            RESTORING,
+            Reason::Restoring,
             format!("{founder} is given a backup of {}", from.database),
         ),
     })

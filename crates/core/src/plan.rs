@@ -1,5 +1,6 @@
 //! The acts of one reconcile, as data: what is recorded, written, told and asked.
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, HeldPlan, RotationStatus, TlsStatus};
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
@@ -164,7 +165,7 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// CamelCase, stable.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// For people.
     pub message: String,
 }

@@ -1,5 +1,6 @@
 //! What a pod says of itself: what it was made from, whether it ever ran, and what stands in its way.
 
+use backlot_api::Reason;
 use backlot_api::labels;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Pod};
@@ -95,7 +96,7 @@ pub(crate) fn overdue(pod: &Pod, now: Timestamp) -> Option<Activity> {
     let node = node.map_or("its node".to_owned(), |node| format!("node {node}"));
     (now.as_second() > due + LATE_SECONDS).then(|| {
         stuck(
-            "PodTerminating",
+            Reason::PodTerminating,
             format!(
                 "pod {} should have ended by now: {node} does not answer, or cannot stop it. If that \
                  machine is lost for good, make sure that it is off and stays off; then delete its Node \

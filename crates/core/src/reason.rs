@@ -1,6 +1,7 @@
 //! Why something is as it is. The same reason is the condition's reason, the event's reason and the
 //! metric's label; the message says what, why, and what to do.
 
+use backlot_api::Reason;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
@@ -10,7 +11,7 @@ pub struct Activity {
     /// Whether it is work or an obstacle.
     pub kind: ActivityKind,
     /// CamelCase, stable.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// What, why, what next.
     pub message: String,
 }
@@ -31,27 +32,27 @@ pub enum ActivityKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// CamelCase, stable: condition reason, event reason and metric label.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// Field, value, why, and what to do.
     pub message: String,
 }
 
 /// Work that goes on by itself.
-pub fn working(reason: &'static str, message: impl Into<String>) -> Activity {
+pub fn working(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Working, reason, message)
 }
 
 /// What a new Database is at until its first member can found it.
 pub(crate) fn creating() -> Activity {
-    working("Creating", "keys, volumes and members are made")
+    working(Reason::Creating, "keys, volumes and members are made")
 }
 
 /// An obstacle that may need a person.
-pub fn stuck(reason: &'static str, message: impl Into<String>) -> Activity {
+pub fn stuck(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Stuck, reason, message)
 }
 
-pub(crate) fn paused(reason: &'static str, message: impl Into<String>) -> Activity {
+pub(crate) fn paused(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Paused, reason, message)
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn counted(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
-fn activity(kind: ActivityKind, reason: &'static str, message: impl Into<String>) -> Activity {
+fn activity(kind: ActivityKind, reason: Reason, message: impl Into<String>) -> Activity {
     Activity {
         kind,
         reason,
@@ -68,7 +69,7 @@ fn activity(kind: ActivityKind, reason: &'static str, message: impl Into<String>
     }
 }
 
-pub(crate) fn refuse(reason: &'static str, message: impl Into<String>) -> Refusal {
+pub(crate) fn refuse(reason: Reason, message: impl Into<String>) -> Refusal {
     Refusal {
         reason,
         message: message.into(),
@@ -79,46 +80,33 @@ pub(crate) fn refuse(reason: &'static str, message: impl Into<String>) -> Refusa
 /// however well its members are.
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
-        "CertificateRequested",
-        "DurabilityPending",
-        "MoveRefused",
-        "NameTaken",
-        "RotationRequested",
-        "SecretMissing",
-        "SecretOutdated",
-        "SecretUnreadable",
-        "SettingsNotApplied",
-        "TlsChanging",
-        "UpdateRefused",
-        "UpdateStopped",
-        "ViewRefused",
-        "VolumeResizeFailed",
-        "VotesMissing",
+        Reason::CertificateRequested,
+        Reason::DurabilityPending,
+        Reason::MoveRefused,
+        Reason::NameConflict,
+        Reason::RotationRequested,
+        Reason::SecretMissing,
+        Reason::SecretOutdated,
+        Reason::SecretUnreadable,
+        Reason::SettingsNotApplied,
+        Reason::TlsChanging,
+        Reason::UpdateRefused,
+        Reason::UpdateStopped,
+        Reason::ViewRefused,
+        Reason::VolumeResizeFailed,
+        Reason::VotesMissing,
     ];
     reasons.contains(&activity.reason)
 }
 
-// Words that hubs read, also of sites with other versions of Backlot: they must stay.
-/// What `status.summary` begins with while the spec is refused.
-pub const REFUSED: &str = "Refused";
-pub(crate) const MEMBERS_RETURN: &str = "MembersReturn";
-pub(crate) const WINDOW_CLOSED: &str = "WindowClosed";
-/// Its message begins with the setting's key.
-pub(crate) const SETTING_KEPT: &str = "SettingKept";
-/// Reason of a spec that asks for more than a DatabaseQuota leaves.
-pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
-
-/// Health reason of a member that rejects writes at a disk or memory limit (SPEC.md §5.3).
-pub(crate) const WRITES_BLOCKED: &str = "WritesBlocked";
-
 /// Reasons of `Degraded` with which an edit does not go on by itself, once they have stood for a while.
-pub const NEEDS_A_PERSON: [&str; 6] = [
-    "MoveRefused",
-    "SettingsNotApplied",
-    "UpdateRefused",
-    "UpdateStopped",
-    "UpgradeStepFailed",
-    "VolumeResizeFailed",
+pub const NEEDS_A_PERSON: [Reason; 6] = [
+    Reason::MoveRefused,
+    Reason::SettingsNotApplied,
+    Reason::UpdateRefused,
+    Reason::UpdateStopped,
+    Reason::UpgradeStepFailed,
+    Reason::VolumeResizeFailed,
 ];
 
 /// Longest message of a condition that is kept; the API server refuses more than 32 KiB, people
@@ -147,7 +135,7 @@ pub(crate) fn ready(
     now: Timestamp,
 ) -> Vec<Condition> {
     let (status, reason, message) = match outcome {
-        Ok(message) => ("True", "Ready", message),
+        Ok(message) => ("True", Reason::Ready, message),
         Err(why) => ("False", why.reason, why.message),
     };
     let same = before
@@ -156,7 +144,7 @@ pub(crate) fn ready(
     let ready = Condition {
         type_: "Ready".to_owned(),
         status: status.to_owned(),
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message: truncate(&message),
         observed_generation,
         last_transition_time: same.map_or(Time(now), |it| it.last_transition_time.clone()),

@@ -3,6 +3,7 @@
 //!
 //! Invariant: an object with the receipt of another UID under its own name is never executed.
 
+use backlot_api::Reason;
 use backlot_api::labels::RECEIPT;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -73,7 +74,7 @@ where
     }
     let message = "it was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
-        json!({"type": kind, "status": status, "reason": "Interrupted", "message": message, "lastTransitionTime": Time(now)})
+        json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });
     let mut restored = with(status).or_else(|| with(json!({"conditions": interrupted})))?;
     for condition in restored.status_fields().0 {

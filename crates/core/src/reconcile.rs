@@ -1,5 +1,6 @@
 //! From a snapshot to the plan of one reconcile.
 
+use backlot_api::Reason;
 use backlot_api::database::{DeletionPolicy, GroupStatus, MemberRecord};
 use backlot_api::labels;
 use kube::ResourceExt;
@@ -121,7 +122,7 @@ fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut pla
         plan.writes
             .extend(exposure::close_what_is_forbidden(snapshot));
         paused(
-            "Paused",
+            Reason::Paused,
             "spec.paused is set: the operator observes and keeps routes, and changes nothing else",
         )
     } else {
@@ -166,7 +167,7 @@ fn changed_durability(snapshot: &Snapshot, wanted: &Wanted) -> Option<Event> {
     let before = validate::accepted_durability(snapshot)?;
     let level = wanted.durability.filter(|level| *level != before)?;
     Some(Event {
-        reason: "DurabilityChanged",
+        reason: Reason::DurabilityChanged,
         message: format!("acknowledged writes are {level:?} from now on, no longer {before:?}"),
     })
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backlot_api::Reason;
 use backlot_api::database::ExposureType;
 use backlot_api::database_quota::Footprint;
 use backlot_api::tls_route::TlsRoute;
@@ -73,7 +74,7 @@ pub enum ImageFacts {
     /// Not usable, or not yet: a stable reason and a message.
     Refused {
         /// CamelCase.
-        reason: &'static str,
+        reason: Reason,
         /// What, why and what to do.
         message: String,
     },

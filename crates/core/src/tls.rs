@@ -2,6 +2,7 @@
 //!
 //! Invariant: stages of two members are never further apart than those that work together.
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
 use backlot_standard::request::MemberState;
 use backlot_standard::tls::{AUTHORITIES, AppliedTls, Stage};
@@ -128,7 +129,7 @@ pub(crate) fn advance(
             format!("; {member} has not confirmed {:?}", tls.stage)
         });
         plan.activities.push(working(
-            "TlsChanging",
+            Reason::TlsChanging,
             format!("TLS becomes {:?}{who}", tls.mode),
         ));
     }
@@ -245,7 +246,7 @@ fn keep_keys(
     if let Some(issuer) = tls.issuer.as_ref().filter(|it| announced != Some(Some(it))) {
         let message = format!("{issuer} is asked for a certificate");
         plan.activities
-            .push(working("CertificateRequested", message));
+            .push(working(Reason::CertificateRequested, message));
     }
     let terms = terms(snapshot, wanted, tls);
     let (at, step) = keyring.as_ref().map_or((terms.since, Step::Issue), |it| {
@@ -267,7 +268,7 @@ fn keep_keys(
             "the keys for TLS were lost, and are made anew: clients must read their binding again"
                 .to_owned();
         plan.events.push(Event {
-            reason: "KeysReplaced",
+            reason: Reason::KeysReplaced,
             message,
         });
     }
@@ -292,16 +293,20 @@ pub(crate) fn verdict(
     snapshot: &Snapshot,
     wanted: &Wanted,
     status: Option<&TlsStatus>,
-) -> (bool, &'static str, String) {
+) -> (bool, Reason, String) {
     let Some(tls) = &wanted.tls else {
         return (
             false,
-            "NotOffered",
+            Reason::Unsupported,
             "this image has no TLS: clients and their passwords travel in clear text".to_owned(),
         );
     };
     let Some(status) = status else {
-        return (false, "TlsChanging", "members were not told yet".to_owned());
+        return (
+            false,
+            Reason::TlsChanging,
+            "members were not told yet".to_owned(),
+        );
     };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
     let rotation = match keyring.map(|it| {
@@ -327,25 +332,25 @@ pub(crate) fn verdict(
             "the certificate ended at {}, and clients refuse it. It is renewed unless the Database is paused or stopped",
             end.0
         );
-        return (false, "CertificateExpired", message);
+        return (false, Reason::CertificateExpired, message);
     }
     match status.mode {
         mode if !status.applied || status.stage != goal(mode) => {
-            (false, "TlsChanging", format!("TLS becomes {mode:?}"))
+            (false, Reason::TlsChanging, format!("TLS becomes {mode:?}"))
         }
         TlsMode::Required => (
             true,
-            "TlsRequired",
+            Reason::TlsRequired,
             format!("clear text is refused{rotation}"),
         ),
         TlsMode::Optional => (
             false,
-            "TlsOptional",
+            Reason::TlsOptional,
             format!("members use TLS, and clients may use clear text{rotation}"),
         ),
         TlsMode::Disabled => (
             false,
-            "TlsDisabled",
+            Reason::TlsDisabled,
             "all is in clear text; begin with spec.tls.mode: Optional".to_owned(),
         ),
     }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, DeletionPolicy, GroupStatus, MemberRecord};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
@@ -119,16 +120,17 @@ pub(crate) fn grow(
         let target = Target::of(Kind::Claim, claim);
         plan.writes.push(Write::Patch { target, patch });
         let message = format!("{name} is to grow to {}", show_bytes(wanted));
-        plan.activities.push(working("VolumeGrowing", message));
+        plan.activities
+            .push(working(Reason::VolumeExpanding, message));
     } else if lacks(requested) && !is_too_much {
         let message = format!("{name} grows to {}", show_bytes(requested));
         let obstacle = refusal.or_else(|| why_late(group, member, claim));
         plan.activities.push(match obstacle {
-            Some(why) => stuck("VolumeResizeFailed", format!("{message}, but {why}")),
+            Some(why) => stuck(Reason::VolumeResizeFailed, format!("{message}, but {why}")),
             None if waits_for_a_pod(group.snapshot, &member.name, claim) => {
-                working("VolumeGrowing", format!("{message} with a new pod"))
+                working(Reason::VolumeExpanding, format!("{message} with a new pod"))
             }
-            None => working("VolumeGrowing", message),
+            None => working(Reason::VolumeExpanding, message),
         });
     }
 }
@@ -232,9 +234,9 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
             "volume {volume} of {member} is {percent} % full: raise spec.storage.{field}, or delete data that nobody needs"
         );
         if percent >= 90 {
-            stuck("VolumeNearlyFull", message)
+            stuck(Reason::VolumeNearlyFull, message)
         } else {
-            paused("VolumeNearlyFull", message)
+            paused(Reason::VolumeNearlyFull, message)
         }
     });
     told.collect()

@@ -85,6 +85,8 @@ pub struct Wanted {
     pub adopted: Option<FoundingRecord>,
     /// What stays as it is although the spec or the class says otherwise, and why.
     pub kept: Vec<Activity>,
+    /// Keys of the settings that keep their previous value.
+    pub unapplied_settings: Vec<String>,
 }
 
 /// What is wanted of a component.

@@ -3,45 +3,45 @@
   ready: {members: 3}
   edit: {members: 4}
   says:
-    - 'MembersRefused: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
+    - 'InvalidMemberCount: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
 - shape: quorum
   edit: {members: 9}
   says:
-    - 'MembersRefused: spec.members: 9 refused: acme-quorum has 1 to 7 members. Use a number in that range'
+    - 'InvalidMemberCount: spec.members: 9 refused: acme-quorum has 1 to 7 members. Use a number in that range'
 - shape: quorum
   edit: {components: {data: {members: 2}}}
   says:
-    - 'MembersRefused: spec.components.data.members: 2 refused: acme-quorum keeps a quorum with odd numbers; 2 members tolerate no more failures than 1. Use 1 or 3'
+    - 'InvalidMemberCount: spec.components.data.members: 2 refused: acme-quorum keeps a quorum with odd numbers; 2 members tolerate no more failures than 1. Use 1 or 3'
 - shape: agent
   ready: {members: 3}
   edit: {config: {max-conections: 7}}
   says:
-    - 'SettingRefused: spec.config.max-conections: unknown setting. Did you mean max-connections?'
+    - 'InvalidSetting: spec.config.max-conections: unknown setting. Did you mean max-connections?'
 - shape: agent
   ready: {members: 3}
   edit: {config: {colour: "red"}}
   says:
-    - 'SettingRefused: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-agent-1.2.3-00 -o yaml'
+    - 'InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-agent-1.2.3-00 -o yaml'
 - shape: agent
   edit: {config: {max-connections: "many"}}
   says:
-    - 'SettingRefused: spec.config.max-connections: `many` is not a whole number'
+    - 'InvalidSetting: spec.config.max-connections: `many` is not a whole number'
 - shape: agent
   edit: {config: {max-connections: 9}}
   says:
-    - 'SettingRefused: spec.config.max-connections: `9` is below the minimum 10'
+    - 'InvalidSetting: spec.config.max-connections: `9` is below the minimum 10'
 - shape: agent
   edit: {config: {live-limit: 101}}
   says:
-    - 'SettingRefused: spec.config.live-limit: `101` is above the maximum 100'
+    - 'InvalidSetting: spec.config.live-limit: `101` is above the maximum 100'
 - shape: agent
   edit: {config: {page-size: "huge"}}
   says:
-    - 'SettingRefused: spec.config.page-size: `huge` is not one of small, large'
+    - 'InvalidSetting: spec.config.page-size: `huge` is not one of small, large'
 - shape: agent
   edit: {components: {data: {config: {live-limit: 0}}}}
   says:
-    - 'SettingRefused: spec.components.data.config.live-limit: `0` is below the minimum 1'
+    - 'InvalidSetting: spec.components.data.config.live-limit: `0` is below the minimum 1'
 - shape: agent
   ready: {members: 3}
   edit: {config: {page-size: "large"}}
@@ -50,15 +50,15 @@
 - shape: leaderless
   edit: {durability: "Quorum"}
   says:
-    - 'DurabilityRefused: spec.durability: Quorum refused: acme-ring offers none; leave it out'
+    - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers none; leave it out'
 - shape: quorum
   edit: {durability: "Async"}
   says:
-    - 'DurabilityRefused: spec.durability: Async refused: acme-quorum offers Quorum'
+    - 'InvalidDurability: spec.durability: Async refused: acme-quorum offers Quorum'
 - shape: agent
   edit: {durability: "Quorum", members: 2}
   says:
-    - 'DurabilityRefused: spec.durability: Quorum refused with 2 members of data: the loss of either would stop writes. Use 3 members, or Async'
+    - 'InvalidDurability: spec.durability: Quorum refused with 2 members of data: the loss of either would stop writes. Use 3 members, or Async'
 - shape: agent
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
@@ -67,20 +67,20 @@
 - shape: agent
   edit: {storage: {size: "lots"}}
   says:
-    - 'QuantityRefused: spec.storage.size: `lots` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.storage.size: `lots` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   edit: {storage: {size: 0}}
   says:
-    - 'QuantityRefused: spec.storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
+    - 'InvalidQuantity: spec.storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
 - shape: agent
   edit: {resources: {cpu: 1m}}
   says:
-    - 'QuantityRefused: spec.resources.cpu: `1m` is too little for an engine; use at least 50m, e.g. 500m'
+    - 'InvalidQuantity: spec.resources.cpu: `1m` is too little for an engine; use at least 50m, e.g. 500m'
 - shape: agent
   edit: {resources: {cpu: "two", memory: "much"}}
   says:
-    - 'QuantityRefused: spec.resources.memory: `much` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
-    - 'QuantityRefused: spec.resources.cpu: `two` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.memory: `much` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.cpu: `two` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   ready: {members: 3}
   edit: {resources: {memory: "32Mi"}}
@@ -94,18 +94,18 @@
   ready: {members: 3}
   edit: {components: {dta: {members: 2}}}
   says:
-    - 'UnknownComponent: spec.components.dta: acme-agent has no such component; it has data'
+    - 'ComponentNotFound: spec.components.dta: acme-agent has no such component; it has data'
 - shape: agent
   ready: {members: 3}
   edit: {placement: {tolerations: [{key: databases, operator: Exists}, {key: node-role.kubernetes.io/control-plane, operator: Exists}]}}
   says:
-    - 'PlacementRefused: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+    - 'InvalidPlacement: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
 - shape: agent
   edit: {placement: {nodeSelector: {nö: fast, disk: fast, example.com/disk: 'very fast'}}}
   says:
-    - 'PlacementRefused: spec.placement.nodeSelector: `example.com/disk: very fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
-    - 'PlacementRefused: spec.placement.nodeSelector: `nö: fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
+    - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
+    - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
 - shape: agent
   edit: {placement: {tolerations: [{operator: Exists}]}}
   says:
-    - 'PlacementRefused: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+    - 'InvalidPlacement: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'

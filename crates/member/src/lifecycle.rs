@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::operation::Act;
 use backlot_standard::request::{Member, MemberState};
@@ -180,7 +181,7 @@ pub fn decide(facts: &Facts<'_>) -> Step {
         };
     }
     if let Some(error) = facts.manifest_error {
-        return blocked("ManifestInvalid", error.to_owned());
+        return blocked(BlockReason::ManifestInvalid, error.to_owned());
     }
     if let Some(step) = obey(facts) {
         return step;
@@ -223,11 +224,11 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
             "the view names {founder} as founder of this group, not {}",
             member.id
         );
-        return Some(refuse("NotFounder", message));
+        return Some(refuse(BlockReason::NotFounder, message));
     }
     if group.founded && !facts.found_done && facts.found_needs.is_some() {
         return Some(refuse(
-            "AlreadyFounded",
+            BlockReason::AlreadyFounded,
             "the group was founded before, but not with this volume".to_owned(),
         ));
     }
@@ -244,7 +245,7 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
         };
     }
     if let Some(blocked) = ownership(facts) {
-        return Some(refuse(&blocked.reason, blocked.message));
+        return Some(Step::Refuse(blocked));
     }
     if let Some(pause) = facts.pause {
         return Some(Step::Pause(pause));
@@ -267,7 +268,7 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
             let message =
                 "the volume holds data already; move it away, or delete the claim if nobody needs it"
                     .to_owned();
-            Some(refuse("DataNotFresh", message))
+            Some(refuse(BlockReason::DataNotFresh, message))
         }
     }
 }
@@ -298,7 +299,7 @@ fn start(facts: &Facts<'_>) -> Step {
         return Step::Rest(Some(blocked));
     }
     if let Some(message) = facts.rejected {
-        return blocked("ForeignVolume", message.to_owned());
+        return blocked(BlockReason::ForeignVolume, message.to_owned());
     }
     if let Some(pause) = facts.pause {
         return Step::Pause(pause);
@@ -331,13 +332,13 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
             Step::Start { founding: false }
         }
         DataState::Fresh | DataState::Incomplete if !group.founded => {
-            blocked("WaitingForFounding", waiting(member, group))
+            blocked(BlockReason::WaitingForFounding, waiting(member, group))
         }
         DataState::Fresh | DataState::Incomplete | DataState::Stale
             if member.state == MemberState::New =>
         {
             blocked(
-                "WaitingForAdmission",
+                BlockReason::WaitingForAdmission,
                 format!(
                     "{} starts and joins when the operator admits it",
                     member.id
@@ -347,7 +348,7 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
         DataState::Fresh if coming && facts.can_clone => Step::Clone,
         DataState::Fresh if coming => Step::Start { founding: false },
         DataState::Fresh => blocked(
-            "DataMissing",
+            BlockReason::DataMissing,
             format!(
                 "{} is part of the cluster but its volume holds no data; {REPLACE}",
                 member.id
@@ -359,24 +360,24 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
             Step::Clone
         }
         DataState::Incomplete | DataState::Stale => blocked(
-            "DataUnfit",
+            BlockReason::DataUnfit,
             format!(
                 "the volume's data is incomplete or too old and the image cannot clone; {REPLACE}"
             ),
         ),
         DataState::Retired => blocked(
-            "RetiredMember",
+            BlockReason::RetiredMember,
             "the data belongs to a member that was removed from the cluster; give it an empty \
              volume to join anew"
                 .to_owned(),
         ),
         DataState::Foreign => blocked(
-            "ForeignVolume",
+            BlockReason::ForeignVolume,
             "the data belongs to another cluster, member or version; give the member its own volume"
                 .to_owned(),
         ),
         DataState::Unreadable => blocked(
-            "UnreadableData",
+            BlockReason::UnreadableData,
             format!("the data cannot be read and is left untouched; repair it, or {REPLACE}"),
         ),
     }
@@ -387,32 +388,32 @@ const REPLACE: &str = "replace the member (runbook, Members)";
 
 /// Why the view and the volume do not permit this member to run; `None` = they do.
 fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
-    let block = |reason: &str, message: String| {
+    let block = |reason: BlockReason, message: String| {
         Some(Blocked {
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message,
         })
     };
     match facts.volume {
-        Volume::Foreign { message } => return block("ForeignVolume", message.clone()),
-        Volume::Unusable { message } => return block("VolumeUnusable", message.clone()),
+        Volume::Foreign { message } => return block(BlockReason::ForeignVolume, message.clone()),
+        Volume::Unusable { message } => return block(BlockReason::VolumeUnusable, message.clone()),
         Volume::None | Volume::Ours { .. } => {}
     }
     let Some(generation) = facts.view else {
         return block(
-            "WaitingForView",
+            BlockReason::WaitingForView,
             "no cluster view came yet; the operator sends it".to_owned(),
         );
     };
     let (Some(member), Some(_)) = (facts.member, facts.group) else {
         return block(
-            "NotAMember",
+            BlockReason::NotAMember,
             format!("this member is not in the cluster view of generation {generation}"),
         );
     };
     if matches!(member.state, MemberState::Left | MemberState::Dead) {
         return block(
-            "Removed",
+            BlockReason::Removed,
             format!("{} was removed from the cluster", member.id),
         );
     }
@@ -421,7 +422,7 @@ fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
             if !member.incarnation.is_empty() && *incarnation != member.incarnation =>
         {
             block(
-                "VolumeReplaced",
+                BlockReason::VolumeReplaced,
                 format!(
                     "the cluster knows {} with volume {}, this is volume {incarnation}; \
                      bring the right one back, or {REPLACE}",
@@ -445,16 +446,16 @@ fn waiting(member: &Member, group: &GroupView) -> String {
     }
 }
 
-fn blocked(reason: &str, message: String) -> Step {
+fn blocked(reason: BlockReason, message: String) -> Step {
     Step::Rest(Some(Blocked {
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message,
     }))
 }
 
-fn refuse(reason: &str, message: String) -> Step {
+fn refuse(reason: BlockReason, message: String) -> Step {
     Step::Refuse(Blocked {
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message,
     })
 }

@@ -15,7 +15,7 @@ use backlot_core::snapshot::Observed;
 use backlot_kubeio::cache::Key;
 use backlot_standard::layout::{self, names};
 use backlot_standard::operation::{Act, OperationReport, OperationRequest};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 use backlot_standard::view::SignedView;
@@ -289,7 +289,7 @@ impl Agents for NetworkAgents {
     ) -> Result<OperationReport, CallError> {
         let body = serde_json::to_vec(request).unwrap_or_default();
         // Each question has an id of its own.
-        let question = (request.reason == Reason::Poll)
+        let question = (request.reason == CallReason::Poll)
             .then(|| format!("{:?} {:?}", request.act, request.params));
         let to = (Method::POST, "/v1/operations");
         self.call(

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::{Database, FIELD_MANAGER, Shared, labels};
 use backlot_core::build::{self, Kind, Object, SecretOrder};
 use backlot_core::keyring::{Keyring, Order};
@@ -55,7 +56,7 @@ pub enum ApplyError {
         "{kind:?} {name} exists and does not belong to this Database. Delete it, or rename the \
          Database"
     )]
-    NameTaken {
+    NameConflict {
         /// Kind of the object.
         kind: Kind,
         /// Its name.
@@ -77,10 +78,10 @@ impl ApplyError {
     pub fn trouble(&self) -> Option<Activity> {
         let reason = match self {
             Self::Stale { .. } => return None,
-            Self::NameTaken { .. } => "NameTaken",
-            Self::Issuer(_) => "CertificateNotIssued",
-            Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => "WriteRefused",
-            Self::Api { .. } | Self::Pki(_) | Self::Object(_) => "WriteFailed",
+            Self::NameConflict { .. } => Reason::NameConflict,
+            Self::Issuer(_) => Reason::CertificateNotIssued,
+            Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => Reason::WriteRejected,
+            Self::Api { .. } | Self::Pki(_) | Self::Object(_) => Reason::WriteFailed,
         };
         Some(stuck(reason, self.to_string()))
     }
@@ -230,7 +231,7 @@ impl Writer {
             Some(live) if live.labels().get(labels::CLUSTER_UID).map(String::as_str) == wanted => {
                 Err(ApplyError::Stale { kind, name })
             }
-            Some(_) => Err(ApplyError::NameTaken { kind, name }),
+            Some(_) => Err(ApplyError::NameConflict { kind, name }),
             None => Err(ApplyError::Stale { kind, name }),
         }
     }
@@ -420,7 +421,7 @@ impl Writer {
         }
         if self.secret(&key.namespace, copy).await?.1 != present {
             let (kind, name) = (Kind::Secret, copy.clone());
-            return Err(ApplyError::NameTaken { kind, name });
+            return Err(ApplyError::NameConflict { kind, name });
         }
         let mut data: BTreeMap<_, _> = present.keys().map(|key| (key.clone(), None)).collect();
         entries.extend(staging::credentials(&live));

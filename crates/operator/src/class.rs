@@ -145,7 +145,7 @@ pub async fn reconcile(
         // An edited class is the moment to try refused images again.
         versions.retain(|version| version.error.is_none());
     }
-    versions.retain(|version| !class::is_refused_by_another(version));
+    versions.retain(|version| !class::needs_reinspection(version));
     versions = still_kept(inspector, versions).await?;
     let mut class = class.clone();
     if let Some(status) = class.status.as_mut() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::DatabaseObject;
+use backlot_api::Reason;
 use backlot_core::declared::{Facts, Step};
 use backlot_core::health::Source;
 use backlot_core::validate;
@@ -107,7 +108,7 @@ impl<A: Agents> Declared<A> {
                 let rests = status
                     .conditions
                     .first()
-                    .is_some_and(|it| it.status == "True" || it.reason == "Drifted");
+                    .is_some_and(|it| it.status == "True" || it.reason == Reason::Drifted);
                 let mut decided = DatabaseObject::clone(&object);
                 decided.status = Some(status);
                 status::write_if_changed(&operator.client, &*object, decided).await?;

@@ -2,6 +2,7 @@
 //! obstacle is told once in a while, because what is tried again and again fails again and again.
 
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_api::database::Disruption;
 use backlot_core::names;
 use backlot_kubeio::cache::Key;
@@ -18,20 +19,19 @@ fn condition<'a>(database: &'a Database, kind: &str) -> Option<&'a Condition> {
     conditions.find(|condition| condition.type_ == kind)
 }
 
-const NEARLY_FULL: &str = "VolumeNearlyFull";
-
 /// What conditions say of volumes without much room.
 fn nearly_full(database: &Database) -> Option<&str> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     // Ready also counts members.
-    let condition = conditions.find(|it| it.reason == NEARLY_FULL && it.type_ != "Ready");
+    let condition =
+        conditions.find(|it| it.reason == Reason::VolumeNearlyFull && it.type_ != "Ready");
     condition.map(|condition| &*condition.message)
 }
 
 /// A volume that fills up changes no verdict at first, and is told at each mark.
 fn new_mark(before: &Database, database: &Database) -> Option<News> {
     let full = nearly_full(database)?;
-    (nearly_full(before) != Some(full)).then(|| news(true, NEARLY_FULL, full))
+    (nearly_full(before) != Some(full)).then(|| news(true, Reason::VolumeNearlyFull, full))
 }
 
 /// Events for new warnings from the image, and for the risks of a leader that has lost its role.
@@ -48,13 +48,15 @@ fn image_warnings(before: &Database, database: &Database) -> Vec<News> {
     let triggered =
         triggered.map(|it| format!("{} is no longer the leader: {}", it.member, it.message));
     let notes = added.chain(triggered);
-    notes.map(|it| news(true, "ImageWarning", &it)).collect()
+    notes
+        .map(|it| news(true, Reason::ImageWarning, &it))
+        .collect()
 }
 
-fn news(is_warning: bool, reason: &str, note: &str) -> News {
+fn news(is_warning: bool, reason: Reason, note: &str) -> News {
     News {
         is_warning,
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         note: note.to_owned(),
     }
 }
@@ -74,7 +76,7 @@ pub(crate) async fn tell<A>(
         .iter()
         .map(|event| {
             news(
-                event.reason == "FinalLogNotArchived",
+                event.reason == Reason::FinalLogNotArchived,
                 event.reason,
                 &event.message,
             )
@@ -83,8 +85,8 @@ pub(crate) async fn tell<A>(
     let was = condition(before, "Ready").map(|ready| (&ready.status, &ready.reason));
     if let Some(ready) = condition(database, "Ready")
         && was != Some((&ready.status, &ready.reason))
-        && events.iter().all(|event| event.reason != ready.reason)
-        && ready.reason != NEARLY_FULL
+        && events.iter().all(|event| ready.reason != event.reason)
+        && ready.reason != Reason::VolumeNearlyFull
     {
         let is_degraded = || condition(database, "Degraded").is_some_and(|it| it.status == "True");
         let is_due = || operator.memory(key, |memory| memory.warnings.is_due(&ready.reason));
@@ -93,7 +95,7 @@ pub(crate) async fn tell<A>(
             // The step that made it ready.
             Some(last) if !is_warning => last.note = format!("{}; {}", last.note, ready.message),
             _ if !is_warning || (is_degraded() && is_due()) => {
-                all.push(news(is_warning, &ready.reason, &ready.message));
+                all.push(news(is_warning, Reason::of(ready), &ready.message));
             }
             _ => {}
         }
@@ -129,7 +131,7 @@ pub(crate) async fn tell_retained<A>(operator: &Operator<A>, key: &Key) {
         name: Some(key.name.clone()),
         ..ObjectReference::default()
     };
-    let news = news(false, "VolumesRetained", &note);
+    let news = news(false, Reason::VolumesRetained, &note);
     operator.events.publish(&gone, news).await;
 }
 
@@ -165,7 +167,7 @@ mod tests {
     #[test]
     fn a_volume_that_fills_up_is_told_once_at_each_mark() {
         let said = |message: &str| -> Database {
-            let condition = json!({"type": "Progressing", "status": "False", "reason": NEARLY_FULL, "message": message,
+            let condition = json!({"type": "Progressing", "status": "False", "reason": Reason::VolumeNearlyFull, "message": message,
                 "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let conditions = if message.is_empty() {
                 json!([])

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backlot_api::FIELD_MANAGER;
+use backlot_api::Reason;
 use backlot_api::database::Placement;
 use backlot_core::acts::Request;
 use backlot_core::build::Kind;
@@ -13,7 +14,7 @@ use backlot_core::{homes, reconcile};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::errors::describe;
 use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -59,7 +60,8 @@ pub(crate) async fn plan<A: Agents>(
         plan.questions.first()
     {
         let message = format!("{member} is asked, and has not answered yet");
-        plan.activities.push(working("WaitsForMembers", message));
+        plan.activities
+            .push(working(Reason::WaitingForMembers, message));
     }
     plan
 }
@@ -288,7 +290,7 @@ async fn call<A: Agents, T: DeserializeOwned>(
         member: member.to_owned(),
         verb,
         subject: None,
-        reason: Reason::Poll,
+        reason: CallReason::Poll,
         params,
     };
     let answer = request(operator, key, snapshot, &asked).await?;

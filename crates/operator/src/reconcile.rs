@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_core::health::{self, Source};
 use backlot_core::plan::{Activity, ActivityKind, Plan, Write, working};
 use backlot_core::snapshot::Snapshot;
@@ -239,8 +240,10 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
         .iter()
         .any(|it| it.kind == ActivityKind::Working);
     if is_edited && !is_working && !plan.writes.is_empty() && !snapshot.database.spec.stopped {
-        plan.activities
-            .push(working("Applying", "Kubernetes objects are being updated"));
+        plan.activities.push(working(
+            Reason::Applying,
+            "Kubernetes objects are being updated",
+        ));
     }
     let status = status::status(snapshot, &validation, &plan);
     snapshot.database.status = Some(status);

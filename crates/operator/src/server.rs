@@ -10,6 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_core::protection::PROTECTED;
 use backlot_kubeio::leadership::Leadership;
 use kube::ResourceExt as _;
@@ -134,11 +135,15 @@ fn count_protection(metrics: &Metrics, database: &Database) {
         .clone()
         .find(|condition| condition.type_ == PROTECTED);
     // Where the operator looks at no member, no backup is made and the condition is as it was.
-    let is_frozen = conditions.any(|it| it.reason == "NotObserved");
+    let is_frozen = conditions.any(|it| it.reason == Reason::NotObserved);
     let reason = protected.map_or("NoSettings", |it| {
-        if is_frozen { "NotObserved" } else { &it.reason }
+        if is_frozen {
+            Reason::NotObserved.as_str()
+        } else {
+            &it.reason
+        }
     });
-    let reason = reason.to_owned();
+    let reason = reason.to_string();
     if protected.is_some_and(|it| it.status != "True" || is_frozen) {
         metrics
             .unprotected
@@ -205,7 +210,7 @@ mod tests {
                 "tls": {"mode": "Required", "stage": "Required", "applied": true, "notAfter": time},
                 "groups": [{"component": "data", "shard": 0, "founded": true, "epoch": 0, "members": []}], "conditions": [
                 {"type": "Available", "status": "False", "reason": "NoQuorum", "message": "", "lastTransitionTime": time},
-                {"type": "Protected", "status": "False", "reason": "LogBehind", "message": "", "lastTransitionTime": time},
+                {"type": "Protected", "status": "False", "reason": "LogArchiveLagging", "message": "", "lastTransitionTime": time},
             ]},
         });
         let metrics = Metrics::default();
@@ -217,7 +222,7 @@ mod tests {
             r#"backlot_database_unready{database="shop/orders",reason="New"} 1"#,
             r#"backlot_database_unavailable{database="shop/orders",reason="NoQuorum"} 1"#,
             r#"backlot_database_certificate_expiration_timestamp_seconds{database="shop/orders",mode="Required"} 1767225600"#,
-            r#"backlot_database_unprotected{database="shop/orders",reason="LogBehind"} 1"#,
+            r#"backlot_database_unprotected{database="shop/orders",reason="LogArchiveLagging"} 1"#,
             r#"backlot_database_backup_timestamp_seconds{database="shop/orders",field="lastBackup"} 1767225600"#,
         ] {
             assert!(told.contains(line), "{told}");

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use backlot_api::Reason;
 use backlot_core::plan::{Activity, stuck, working};
 use backlot_core::snapshot::{Observed, Snapshot};
 use backlot_standard::manifest::DurabilityLevel;
@@ -83,7 +84,7 @@ impl Views {
         });
         if let Some((member, why)) = self.refused.first_key_value() {
             return Some(stuck(
-                "ViewRefused",
+                Reason::ViewRefused,
                 format!(
                     "{member} refuses the member list and settings that the operator sent: {why}"
                 ),
@@ -94,7 +95,7 @@ impl Views {
             Some(format!("{member} does not take up its settings: {error}"))
         };
         if let Some(message) = running(snapshot).find_map(failed) {
-            return Some(stuck("SettingsNotApplied", message));
+            return Some(stuck(Reason::SettingsNotApplied, message));
         }
         let is_late = |status: &MemberStatus| {
             !holds(status, view) || status.config.applied_generation < status.view_generation
@@ -105,7 +106,7 @@ impl Views {
         self.are_settings_new &= late > 0;
         self.are_settings_new.then(|| {
             working(
-                "ApplyingSettings",
+                Reason::ApplyingSettings,
                 format!(
                     "{late} of {} members take up the settings",
                     running(snapshot).count()

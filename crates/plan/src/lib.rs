@@ -6,6 +6,7 @@ mod report;
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, Shared, labels};
 use backlot_core::class::{self, Recorded};
@@ -14,7 +15,6 @@ use backlot_core::quantity::{self, show_bytes};
 use backlot_core::snapshot::{
     Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
 };
-use backlot_core::status::QUOTA_EXCEEDED;
 use backlot_core::wanted::Wanted;
 use backlot_core::{names, validate};
 use backlot_standard::status::Inspection;
@@ -196,7 +196,7 @@ async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
     let grows = |wanted: Wanted| wanted.footprint.zip_with(own, u64::max) != own;
     if !snapshot.objects.quotas.is_empty()
         && validate::check(snapshot).map_or_else(
-            |all| all.iter().any(|it| it.reason == QUOTA_EXCEEDED),
+            |all| all.iter().any(|it| it.reason == Reason::QuotaExceeded),
             grows,
         )
     {

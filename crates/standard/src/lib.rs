@@ -8,6 +8,7 @@
 pub mod accounts;
 pub mod backup;
 pub mod binding;
+pub mod block_reason;
 pub mod changes;
 pub mod config;
 pub mod environment;

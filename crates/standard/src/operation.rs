@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::request::Reason;
+use crate::request::CallReason;
 use crate::result::{Exit, VerbResult};
 use crate::verb::Verb;
 
@@ -26,7 +26,7 @@ pub struct OperationRequest {
     /// What to do.
     pub act: Act,
     /// Why.
-    pub reason: Reason,
+    pub reason: CallReason,
     /// Member acted on, when not the receiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,

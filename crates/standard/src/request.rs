@@ -70,7 +70,7 @@ pub struct Request {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::Link>,
     /// Why the verb is called.
-    pub reason: Reason,
+    pub reason: CallReason,
     /// The verb's own parameters.
     #[serde(default)]
     pub params: Map<String, Value>,
@@ -221,7 +221,7 @@ pub struct VolumeHistory {
 /// Why a verb is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub enum Reason {
+pub enum CallReason {
     /// The member or cluster is made.
     Create,
     /// A restart, asked for or after a crash.

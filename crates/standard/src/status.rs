@@ -255,7 +255,7 @@ pub struct RefusedSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocked {
-    /// CamelCase, stable, e.g. `ForeignVolume`, `VerbFailed`, `WaitingForFounding`.
+    /// The name of a [`BlockReason`](crate::block_reason::BlockReason).
     pub reason: String,
     /// What, why and what to do.
     pub message: String,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use backlot_standard::manifest::Elections;
 use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
-use backlot_standard::request::{Member, MemberState, Plan, Reason};
+use backlot_standard::request::{CallReason, Member, MemberState, Plan};
 use backlot_standard::result::{CanDisruptOutput, Exit, MembershipOutput, Role};
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
@@ -154,7 +154,7 @@ impl Bench {
             operator_epoch: 1,
             view_generation: self.view.generation,
             act,
-            reason: Reason::Create,
+            reason: CallReason::Create,
             subject: subject.map(str::to_owned),
             via: None,
             params: asked.as_object().unwrap().clone(),

@@ -341,7 +341,7 @@ spec:
                       description: What holds a Database up.
                       enum:
                       - Waiting
-                      - SiteAway
+                      - SiteUnreachable
                       - Unwell
                       nullable: true
                       type: string

@@ -59,7 +59,9 @@ pub fn lacks(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
 /// Does something while the source's site reaches neither the target nor the hub.
 pub fn while_cut(link: &Link<'_>, act: impl FnOnce() -> Result<()>) -> Result<()> {
     cut(&link.hub().cluster, &link.site(Side::Source).cluster)?;
-    apart(link, || link.wait_says("SiteAway").and_then(|()| act()))?;
+    apart(link, || {
+        link.wait_says("SiteUnreachable").and_then(|()| act())
+    })?;
     link.hub().gather(link.site(Side::Source))
 }
 

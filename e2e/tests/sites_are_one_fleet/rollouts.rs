@@ -108,7 +108,7 @@ pub fn site_is_away(fleet: &Fleet) -> Result<()> {
     comes_to_say("not known, and missing here", || {
         fleet.kubectl("get fdb -A")
     })?;
-    comes_to_say("2/2 done   HeldUp: site west is away", || {
+    comes_to_say("2/2 done   Blocked: site west is away", || {
         order(fleet, "setting")
     })?;
     fleet.databases[3].wait_ready(1)?;

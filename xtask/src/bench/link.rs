@@ -121,7 +121,7 @@ fn lag(link: &Link<'_>) -> Result<String> {
 fn forced(link: &Link<'_>) -> Result<Duration> {
     link.flows_from(Source)?;
     cut(&link.hub().cluster, &link.site(Source).cluster)?;
-    link.wait_says("SiteAway")?;
+    link.wait_says("SiteUnreachable")?;
     link.end(Target).start_writing(link.unused())?;
     // The application is trying by then.
     sleep(Duration::from_secs(2));

@@ -1,7 +1,7 @@
 //! A member's life: founding, start from the last view, graceful stop, settings, leadership.
 
 use backlot_standard::operation::Act;
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::DataState;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
@@ -221,7 +221,7 @@ fn live_settings_are_applied_and_others_wait_for_a_restart() {
         member.status().config.applied_generation == Some(5)
     });
     let mut restart = operation("restart", Act::Restart);
-    restart.reason = Reason::Config;
+    restart.reason = CallReason::Config;
     member.operate(&restart);
     assert!(member.status().config.pending_restart.is_empty());
     assert!(member.log().contains("engine starts with greeting hello"));

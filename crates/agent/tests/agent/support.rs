@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use backlot_standard::layout::names;
 use backlot_standard::operation::{Act, OperationRequest};
-use backlot_standard::request::{Member, MemberState, Plan, Reason};
+use backlot_standard::request::{CallReason, Member, MemberState, Plan};
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
@@ -488,7 +488,7 @@ pub fn operation(id: &str, act: Act) -> OperationRequest {
         operator_epoch: 5,
         view_generation: 1,
         act,
-        reason: Reason::Create,
+        reason: CallReason::Create,
         subject: None,
         via: None,
         params: serde_json::Map::new(),

@@ -3,6 +3,7 @@
 //! Invariant: only a Secret whose labels name the Account is read or written, so that no Account gets at what its author may not.
 
 use backlot_api::Account;
+use backlot_api::Reason;
 use backlot_api::labels::{ACCOUNT, ACCOUNT_NAMESPACE, MANAGED_BY, MANAGED_BY_VALUE};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -64,7 +65,12 @@ pub(super) fn password(facts: &Facts<'_>, account: &Account) -> Result<Option<St
     let Some(name) = &account.spec.password_secret else {
         return Ok(None);
     };
-    let refused = |why: String| refuse("PasswordRefused", format!("spec.passwordSecret: {why}"));
+    let refused = |why: String| {
+        refuse(
+            Reason::InvalidPassword,
+            format!("spec.passwordSecret: {why}"),
+        )
+    };
     let secret = find(
         facts,
         account,
@@ -132,7 +138,7 @@ pub(super) fn copy(
             }
         };
         awaited.get_or_insert(refuse(
-            "BindingPending",
+            Reason::BindingPending,
             format!("spec.bindingNamespaces: {why}"),
         ));
     }

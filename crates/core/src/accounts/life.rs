@@ -1,6 +1,7 @@
 //! One account: entered, confirmed, given new passwords, dropped.
 
 use backlot_api::Account;
+use backlot_api::Reason;
 use backlot_standard::accounts::Accounts;
 use backlot_standard::status::EnginePhase;
 use jiff::Timestamp;
@@ -30,7 +31,7 @@ pub(super) fn advance(
         entry.drop = true;
         confirmed(snapshot, &username, entry)?;
         ledger.0.remove(&username);
-        return Err(refuse("AccountPending", "it is dropped"));
+        return Err(refuse(Reason::AccountPending, "it is dropped"));
     }
     let schedule = check(account, offer, ledger)?;
     let given = lent::password(facts, account);
@@ -69,7 +70,7 @@ pub(super) fn advance(
         .map(|since| after(since, schedule.overlap));
     match until {
         Some(until) if is_asked => Err(refuse(
-            "RotationWaits",
+            Reason::RotationPending,
             format!(
                 "the password before holds until {until}, and there are two at most. Shorten spec.rotation.overlap to go on"
             ),
@@ -130,13 +131,13 @@ fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a A
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let snapshot = snapshot.ok_or_else(|| {
         refuse(
-            "NoSuchDatabase",
+            Reason::DatabaseNotFound,
             format!("spec.database: there is no Database {name} in this namespace"),
         )
     })?;
     let waits = || {
         refuse(
-            "AccountPending",
+            Reason::AccountPending,
             format!("Database {name} does not serve yet"),
         )
     };
@@ -147,7 +148,7 @@ fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a A
     let manifest = &wanted.manifest;
     let offer = manifest.accounts.as_ref().ok_or_else(|| {
         let (engine, version) = (&manifest.engine, &manifest.version);
-        refuse("NotOffered", format!("spec.database: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
+        refuse(Reason::Unsupported, format!("spec.database: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
     })?;
     if origin::is_closed(&snapshot.database, manifest) {
         return Err(waits());
@@ -158,7 +159,7 @@ fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a A
 /// Whether a spec can be entered. While it cannot, the user stays as it was.
 fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedule, Refusal> {
     let (refused, username) = (
-        |why: String| refuse("AccountRefused", format!("spec.{why}")),
+        |why: String| refuse(Reason::InvalidAccount, format!("spec.{why}")),
         account.username(),
     );
     offer
@@ -219,9 +220,9 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             .filter(|it| it.digests.get(username) == Some(&digest));
         if let Some(why) = applied.and_then(|it| it.refused.get(username)) {
             let reason = if entry.drop {
-                "DropRefused"
+                Reason::DropRefused
             } else {
-                "EngineRefuses"
+                Reason::RejectedByEngine
             };
             let more = if rotates {
                 ". The old password holds until that is mended"
@@ -253,7 +254,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
         None => "no member takes writes".to_owned(),
     };
     Err(refuse(
-        "AccountPending",
+        Reason::AccountPending,
         format!("the engine is told of {username}: {why}"),
     ))
 }

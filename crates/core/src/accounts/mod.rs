@@ -6,6 +6,7 @@
 mod lent;
 mod life;
 
+use backlot_api::Reason;
 use backlot_api::database::BindingReference;
 use backlot_api::{Account, AccountStatus, Shared, labels};
 use backlot_standard::accounts::Overlap;
@@ -227,7 +228,7 @@ fn told(
     let name = secret_name(account);
     let unbound = || {
         refuse(
-            "BindingPending",
+            Reason::BindingPending,
             format!("Secret {name} is being written. If this lasts, another Secret has its name"),
         )
     };

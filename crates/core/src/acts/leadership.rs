@@ -4,9 +4,11 @@
 
 use std::cmp::Reverse;
 
+use backlot_api::Reason;
 use backlot_api::database::MemberRecord;
 use backlot_api::operation::{RecoverQuorum, Switchover};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::block_reason::BlockReason;
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Map, json};
@@ -22,11 +24,11 @@ const ELECTION_SECONDS: u64 = 60;
 
 pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
     let Some(leader) = group.acting_leader() else {
-        return Waits("NoLeader", "nobody leads now".to_owned());
+        return Waits(Reason::NoWritableLeader, "nobody leads now".to_owned());
     };
     if group.record.lease_milliseconds.is_none() {
         let why = "this Database's leader cannot be chosen: its engine decides, or it was made without elections";
-        return Refused("NotSupported", why.to_owned());
+        return Refused(Reason::Unsupported, why.to_owned());
     }
     if let (Some(from), Some(to)) = (&step.status.from, &step.status.to) {
         // Who was to lead may have died meanwhile; without a wish another one is as good.
@@ -38,7 +40,7 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
             let why = format!(
                 "{leader} was elected instead of {to}, which lacked data or did not answer"
             );
-            return Refused("AnotherLeads", why);
+            return Refused(Reason::DifferentLeaderElected, why);
         }
         let message = format!("{leader} hands over to {to}");
         step.requests.push(Request {
@@ -46,23 +48,26 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
             member: leader,
             verb: Verb::Switchover,
             subject: Some(to.clone()),
-            reason: Reason::Restart,
+            reason: CallReason::Restart,
             params: Map::new(),
         });
-        return Waits("SwitchingOver", message);
+        return Waits(Reason::SwitchingOver, message);
     }
     if switchover.to.as_ref() == Some(&leader) {
         return Complete(format!("{leader} led already"));
     }
     if group.is_changing() {
-        return Waits("MembersChange", "members change; they go first".to_owned());
+        return Waits(
+            Reason::MembersChanging,
+            "members change; they go first".to_owned(),
+        );
     }
     match successor(group, &leader, switchover.to.as_deref()) {
         Ok(to) => {
             let message = format!("{leader} is to hand over to {to}");
             (step.status.from, step.status.to) = (Some(leader), Some(to));
             step.status.epoch = Some(group.record.epoch);
-            Waits("SwitchingOver", message)
+            Waits(Reason::SwitchingOver, message)
         }
         Err(course) => course,
     }
@@ -80,7 +85,7 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
             Some(wanted) => format!("spec.switchover.to: {wanted} is no member that could lead"),
             None => format!("{leader} is the only member; nobody else could lead"),
         };
-        return Err(Refused("NoSuchMember", message));
+        return Err(Refused(Reason::MemberNotFound, message));
     }
     candidates.retain(|member| group.is_healthy(&member.name));
     let offset = |member: &MemberRecord| {
@@ -92,7 +97,10 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
         .max_by_key(|member| (offset(member), Reverse(member.ordinal)));
     best.map(|member| member.name.clone()).ok_or_else(|| {
         let who = wanted.unwrap_or("a follower");
-        Waits("MemberUnhealthy", format!("{who} must be healthy first"))
+        Waits(
+            Reason::MembersNotReady,
+            format!("{who} must be healthy first"),
+        )
     })
 }
 
@@ -103,7 +111,7 @@ pub(super) fn recover_quorum(
 ) -> Course {
     if group.record.lease_milliseconds.is_none() {
         let why = "this Database's engine keeps its own quorum, or it was made without elections";
-        return Refused("NotSupported", why.to_owned());
+        return Refused(Reason::Unsupported, why.to_owned());
     }
     if let Some(member) = &recovery.member {
         return force_leader(group, member, recovery, step);
@@ -111,14 +119,14 @@ pub(super) fn recover_quorum(
     if has_majority(group) {
         return match (group.acting_leader(), &step.status.to) {
             (None, _) => Waits(
-                "Electing",
+                Reason::Electing,
                 "a majority is left, which elects a leader by itself".to_owned(),
             ),
             (Some(leader), Some(_)) => {
                 Complete(format!("{leader} leads; lost members are replaced now"))
             }
             (Some(leader), None) => Refused(
-                "NothingLost",
+                Reason::RecoveryNotNeeded,
                 format!("{leader} leads: no majority is lost"),
             ),
         };
@@ -134,14 +142,14 @@ pub(super) fn recover_quorum(
             member: (*member).to_owned(),
             verb: Verb::Recover,
             subject: None,
-            reason: Reason::Restart,
+            reason: CallReason::Restart,
             params: Map::from_iter([("voters".to_owned(), json!(left))]),
         };
         step.requests = left.iter().map(ask).collect();
     }
     step.status.to = Some(who.clone());
     Waits(
-        "Recovering",
+        Reason::Recovering,
         format!("{who} will elect a leader without the others"),
     )
 }
@@ -155,7 +163,7 @@ fn force_leader(
 ) -> Course {
     if recovery.cluster_uid.as_ref() != Some(&group.wanted.cluster_uid) {
         let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the Operation is meant for this Database";
-        return Refused("OtherCluster", why.to_owned());
+        return Refused(Reason::ClusterUidMismatch, why.to_owned());
     }
     let members = &group.record.members;
     if !members
@@ -165,7 +173,7 @@ fn force_leader(
         let why = format!(
             "spec.recoverQuorum.member: {member} is not a joined member. Choose one from status.groups"
         );
-        return Refused("NoSuchMember", why);
+        return Refused(Reason::MemberNotFound, why);
     }
     match group.acting_leader() {
         Some(leader) if leader == member && step.status.to.is_some() => {
@@ -175,7 +183,7 @@ fn force_leader(
         }
         Some(leader) => {
             let why = format!("{leader} is the leader. Use a switchover to choose another one");
-            return Refused("NothingLost", why);
+            return Refused(Reason::RecoveryNotNeeded, why);
         }
         None => {}
     }
@@ -183,7 +191,7 @@ fn force_leader(
         let why = format!(
             "the engine of {member} is not running. Check its log, or choose another member"
         );
-        return Waits("MemberUnhealthy", why);
+        return Waits(Reason::MembersNotReady, why);
     }
     // The term is recorded first. The agent uses it to recognize a repeated request.
     if let Some(term) = step.status.epoch {
@@ -192,7 +200,7 @@ fn force_leader(
             member: member.to_owned(),
             verb: Verb::Recover,
             subject: None,
-            reason: Reason::Restart,
+            reason: CallReason::Restart,
             params: Map::from_iter([("forceAfterTerm".to_owned(), json!(term))]),
         });
     } else {
@@ -203,7 +211,7 @@ fn force_leader(
         step.status.to = Some(member.to_owned());
     }
     Waits(
-        "Recovering",
+        Reason::Recovering,
         format!("{member} is becoming the leader without an election"),
     )
 }
@@ -228,14 +236,14 @@ fn term_to_replace(
         let why = format!(
             "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new Operation"
         );
-        return Err(Refused("StaleEpoch", why));
+        return Err(Refused(Reason::StaleEpoch, why));
     }
     if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
         step.status.electing_since.get_or_insert(Time(now));
         let why = format!(
             "a majority is running, and has {limit} seconds to elect a leader without data loss"
         );
-        return Err(Waits("Electing", why));
+        return Err(Waits(Reason::Electing, why));
     }
     Ok(term)
 }
@@ -243,7 +251,12 @@ fn term_to_replace(
 fn can_vote(group: &Group<'_>, member: &str) -> bool {
     let blocked = group.status(member).and_then(|it| it.blocked.as_ref());
     group.is_running(member)
-        && blocked.is_none_or(|it| !matches!(&*it.reason, "ElectionStateLost" | "HistoryReplaced"))
+        && blocked.is_none_or(|it| {
+            !matches!(
+                it.reason.parse(),
+                Ok(BlockReason::ElectionStateLost | BlockReason::HistoryReplaced)
+            )
+        })
 }
 
 /// Whether enough voters are running to elect a leader.
@@ -275,7 +288,7 @@ fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>
     let Some(silent) = silent else {
         let nobody = || {
             Waits(
-                "NothingLeft",
+                Reason::NoMemberHasData,
                 "no reachable member can vote. See spec.recoverQuorum.member".to_owned(),
             )
         };
@@ -297,7 +310,7 @@ fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>
              back. Only if its machine is off for good: delete its Node object, and wait some minutes"
         )
     };
-    Err(Waits("LossNotProven", why))
+    Err(Waits(Reason::LossNotProven, why))
 }
 
 /// Who voted in the newest election that anybody heard of.

@@ -2,9 +2,10 @@
 //!
 //! Invariant: whose turn it is stands in the Operation before that member is asked; its agent does one id once.
 
+use backlot_api::Reason;
 use backlot_standard::changes::{Task, TaskPlace};
 use backlot_standard::operation::OperationState;
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::verb::Verb;
 use serde_json::{Map, json};
 
@@ -47,7 +48,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
             Some((_, OperationState::Done)) => status.done.extend(status.to.take()),
             Some((report, OperationState::Failed)) => {
                 return Refused(
-                    "TaskFailed",
+                    Reason::TaskFailed,
                     format!("{name} on {member}: {}", why_not_done(report)),
                 );
             }
@@ -59,7 +60,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
                 );
                 step.requests
                     .extend(report.is_none().then(|| request(id, member, name)));
-                return Waits("Maintaining", message);
+                return Waits(Reason::Maintaining, message);
             }
         }
     }
@@ -71,15 +72,21 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
         return Complete(format!("{name} was done on {}", status.done.join(", ")));
     }
     if let Some(sick) = members.iter().find(|member| !group.is_healthy(member)) {
-        return Waits("MemberUnhealthy", format!("{sick} must be healthy first"));
+        return Waits(
+            Reason::MembersNotReady,
+            format!("{sick} must be healthy first"),
+        );
     }
     let is_able =
         |member: &&&String| !group.is_changing() && group.image(member).has(Verb::Maintain);
     let Some(next) = next.filter(is_able) else {
-        return Waits("MembersChange", "members change; they go first".to_owned());
+        return Waits(
+            Reason::MembersChanging,
+            "members change; they go first".to_owned(),
+        );
     };
     status.to = Some((*next).clone());
-    Waits("Maintaining", format!("{next} is next"))
+    Waits(Reason::Maintaining, format!("{next} is next"))
 }
 
 fn no_such_task(name: &str, offered: &[Task]) -> Course {
@@ -90,7 +97,7 @@ fn no_such_task(name: &str, offered: &[Task]) -> Course {
         names.join(", ")
     };
     Refused(
-        "NoSuchTask",
+        Reason::TaskNotFound,
         format!("spec.maintain.task: there is no {name}; this type has {names}"),
     )
 }
@@ -101,7 +108,7 @@ fn request(id: String, member: String, name: &str) -> Request {
         member,
         verb: Verb::Maintain,
         subject: None,
-        reason: Reason::Config,
+        reason: CallReason::Config,
         params: Map::from_iter([("task".to_owned(), json!(name))]),
     }
 }

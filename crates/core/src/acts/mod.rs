@@ -6,10 +6,11 @@ mod maintain;
 mod rebuild;
 mod restart;
 
+use backlot_api::Reason;
 use backlot_api::database::{DatabaseStatus, TakenRequest};
 use backlot_api::operation::{Operation, OperationSpec, OperationStatus};
 use backlot_standard::manifest::Leadership;
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -56,7 +57,7 @@ pub struct Request {
     /// Whom it is about, if that is somebody else.
     pub subject: Option<String>,
     /// Why.
-    pub reason: Reason,
+    pub reason: CallReason,
     /// Its parameters.
     pub params: Map<String, Value>,
 }
@@ -96,25 +97,27 @@ pub fn step(facts: Facts<'_>, operation: &Operation) -> Step {
         .iter()
         .filter(|other| waits_for(operation, other))
         .min_by_key(|other| place(other));
-    if said == "Queued" && ahead.is_none() {
+    if said == Reason::Queued && ahead.is_none() {
         step.status.queued_until = Some(Time(facts.now));
     }
     let course = match (repeated(&stored, operation), ahead) {
         (Some(course), _) => course,
         (None, Some(ahead)) => Waits(
-            "Queued",
+            Reason::Queued,
             format!("waits for operation/{}", ahead.name_any()),
         ),
         // What was withdrawn looks like done.
-        (None, None) if said == "Cancelling" => {
-            Waits("Cancelling", "nothing more is begun".to_owned())
+        (None, None) if said == Reason::Cancelling => {
+            Waits(Reason::Cancelling, "nothing more is begun".to_owned())
         }
         (None, None) => act(facts, operation, &mut step, &mut order),
     };
     let end = why_it_ends(facts, operation, &step.status, ahead.is_some());
     let course = match (
         course,
-        end.or((said == "Cancelling").then(|| (Some("Cancelled"), "cancelled".to_owned()))),
+        end.or(
+            (said == Reason::Cancelling).then(|| (Some(Reason::Cancelled), "cancelled".to_owned()))
+        ),
     ) {
         (Waits(waits, why), Some((reason, how))) => {
             (step.requests, step.questions, order) = (vec![], vec![], stored.clone());
@@ -130,7 +133,7 @@ pub fn step(facts: Facts<'_>, operation: &Operation) -> Step {
             if order == stored {
                 Refused(reason.unwrap_or(waits), message)
             } else {
-                Waits("Cancelling", message)
+                Waits(Reason::Cancelling, message)
             }
         }
         (Waits(reason, why), None) => Waits(reason, facts.trouble.map_or(why, str::to_owned)),
@@ -154,7 +157,7 @@ fn waits_for(operation: &Operation, other: &Operation) -> bool {
         || own.switchover.is_some() && its.switchover.is_some();
     // Who has begun is not put back by one of the same second that is seen later.
     let said = operation.find_condition("Complete");
-    let has_turn = said.is_some_and(|it| it.reason != "Queued");
+    let has_turn = said.is_some_and(|it| it.reason != Reason::Queued);
     conflicts
         && !has_turn
         && its.database == own.database
@@ -193,13 +196,14 @@ fn why_it_ends(
     operation: &Operation,
     status: &OperationStatus,
     is_queued: bool,
-) -> Option<(Option<&'static str>, String)> {
+) -> Option<(Option<Reason>, String)> {
     let spec = &operation.spec;
     if spec.cancel {
-        return Some((Some("Cancelled"), "cancelled".to_owned()));
+        return Some((Some(Reason::Cancelled), "cancelled".to_owned()));
     }
     if let Some(Time(end)) = spec.not_after {
-        return (facts.now > end).then(|| (Some("DeadlineExceeded"), format!("not done by {end}")));
+        return (facts.now > end)
+            .then(|| (Some(Reason::DeadlineExceeded), format!("not done by {end}")));
     }
     let has_begun = facts.database.is_some_and(|(snapshot, _)| {
         let is_ordered = snapshot
@@ -227,18 +231,18 @@ fn why_it_ends(
 fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted), Course> {
     Err(match facts.database {
         None => Waits(
-            "NoDatabase",
+            Reason::DatabaseNotFound,
             format!("spec.database: there is no {name} in this namespace"),
         ),
         Some((_, None)) => Waits(
-            "NotObserved",
+            Reason::NotObserved,
             format!("members of {name} are not known now: see its conditions"),
         ),
         Some((_, Some(wanted))) if wanted.paused => {
-            Waits("Paused", format!("spec.paused of {name} is set"))
+            Waits(Reason::Paused, format!("spec.paused of {name} is set"))
         }
         Some((_, Some(wanted))) if wanted.stopped => {
-            Waits("Stopped", format!("spec.stopped of {name} is set"))
+            Waits(Reason::Stopped, format!("spec.stopped of {name} is set"))
         }
         Some((snapshot, Some(wanted))) => return Ok((snapshot, wanted)),
     })
@@ -254,8 +258,8 @@ fn act(
     let (snapshot, wanted) = match active(facts, &spec.database) {
         Ok(database) => database,
         // It would take effect during the next start, before all members are up.
-        Err(Waits("Stopped", why)) if spec.recover_quorum.is_some() => {
-            return Refused("Stopped", format!("{why}. Start it first"));
+        Err(Waits(Reason::Stopped, why)) if spec.recover_quorum.is_some() => {
+            return Refused(Reason::Stopped, format!("{why}. Start it first"));
         }
         Err(course) => return course,
     };
@@ -288,7 +292,7 @@ fn act(
             leadership::recover_quorum(group, &recovery, step)
         }
         _ => Refused(
-            "NotSupported",
+            Reason::Unsupported,
             "members of this type have no leader".to_owned(),
         ),
     };

@@ -1,5 +1,6 @@
 //! The rebuild of a member: an order in its group's record, which `change::moving` carries out.
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, DatabaseStatus, MemberRecord};
 use backlot_standard::request::MemberState;
 
@@ -19,18 +20,18 @@ pub(super) fn order(
     let record = order.groups.iter_mut().find(|record| has(&record.members));
     let Some((group, record)) = group.zip(record).filter(|(_, record)| record.founded) else {
         return Refused(
-            "NoSuchMember",
+            Reason::MemberNotFound,
             format!("spec.rebuild.member: {name} is no member of a founded cluster"),
         );
     };
     if !group.is_healthy(name) && record.members.len() == 1 {
         return Refused(
-            "NotSupported",
+            Reason::Unsupported,
             format!("{name} is not well, and nobody else has its data. Restore a backup"),
         );
     }
     if let Some(why) = why_nobody_moves(group).filter(|_| group.is_healthy(name)) {
-        return Refused("NotSupported", why);
+        return Refused(Reason::Unsupported, why);
     }
     record.changes.retain(|it| {
         it.member != name || !matches!(it.kind, ChangeKind::Move | ChangeKind::Rebuild)
@@ -39,7 +40,10 @@ pub(super) fn order(
         operation: Some(id.to_owned()),
         ..Change::new(ChangeKind::Rebuild, name)
     });
-    Waits("Rebuilding", format!("the rebuild of {name} is ordered"))
+    Waits(
+        Reason::Rebuilding,
+        format!("the rebuild of {name} is ordered"),
+    )
 }
 
 /// How the order stands.
@@ -64,7 +68,7 @@ pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) 
             names.join(", ")
         ));
     }
-    Waits("Rebuilding", summary.to_owned())
+    Waits(Reason::Rebuilding, summary.to_owned())
 }
 
 /// Takes the order back, unless the member is leaving already.

@@ -1,5 +1,6 @@
 //! A rolling restart by order.
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
 use backlot_api::operation::Operation;
 use kube::ResourceExt;
@@ -26,7 +27,7 @@ pub(super) fn restart(
     let ordered = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
         order.restart_ordered = ordered;
-        return Waits("Restarting", "the restart is ordered".to_owned());
+        return Waits(Reason::Restarting, "the restart is ordered".to_owned());
     }
     let members = groups
         .iter()
@@ -51,7 +52,7 @@ pub(super) fn restart(
         .and_then(|it| it.summary.as_deref())
         .unwrap_or_default();
     Waits(
-        "Restarting",
+        Reason::Restarting,
         format!("{new} of {all} members have a new pod. {now}"),
     )
 }

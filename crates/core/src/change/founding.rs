@@ -2,10 +2,11 @@
 //!
 //! An empty volume alone founds nothing; data that no record explains stops everything.
 
+use backlot_api::Reason;
 use backlot_api::database::{Founder, GroupStatus, MemberRecord};
 use backlot_standard::manifest::{Elections, Founding, Leadership, StartOrder};
 use backlot_standard::operation::{Act, OperationState};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::DataState;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
@@ -33,7 +34,7 @@ pub(super) fn found(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) 
             Ok(founder) => {
                 let said = format!("{} is to found {}", founder.member, group.in_words());
                 name_founder(group, next, founder);
-                working("Founding", said)
+                working(Reason::Bootstrapping, said)
             }
             Err(reason) => reason,
         }
@@ -53,10 +54,13 @@ fn follow(
     if root.founded {
         next.founded = true;
         admit(group, next, plan);
-        working("Joining", format!("{title} joins what {root_name} founded"))
+        working(
+            Reason::Joining,
+            format!("{title} joins what {root_name} founded"),
+        )
     } else {
         working(
-            "WaitsForComponent",
+            Reason::WaitingForComponent,
             format!("{title} waits until {root_name} is founded"),
         )
     }
@@ -81,7 +85,7 @@ fn choose(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Result<Foun
     let title = group.in_words();
     if let Some(waits_for) = unfounded_dependency(group) {
         return Err(working(
-            "WaitsForComponent",
+            Reason::WaitingForComponent,
             format!("{title} waits until {waits_for} is founded"),
         ));
     }
@@ -93,7 +97,7 @@ fn choose(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Result<Foun
         |member: &&&MemberRecord| data(member).is_some_and(|data| data != DataState::Fresh);
     if let Some(member) = all.iter().find(holds_data) {
         return Err(stuck(
-            "UnexpectedData",
+            Reason::UnexpectedData,
             format!(
                 "{title} is not founded: the volume of {} holds data already, but no record says \
                  that the group was founded. Nothing was touched; move the data away or restore \
@@ -111,7 +115,7 @@ fn choose(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Result<Foun
     if let Some(member) = all.iter().find(is_unknown) {
         let name = &member.name;
         return Err(working(
-            "WaitsForMembers",
+            Reason::WaitingForMembers,
             format!("{title} waits to see what the earlier volume of {name} holds"),
         ));
     }
@@ -172,18 +176,21 @@ fn operate(
     let (name, title) = (&founder.member, group.in_words());
     let Some(status) = group.status(name) else {
         return working(
-            "WaitsForMembers",
+            Reason::WaitingForMembers,
             format!("waits for {name} to found {title}"),
         );
     };
     let Some(incarnation) = group.volume_identity(status) else {
-        return working("WaitsForMembers", format!("waits for the volume of {name}"));
+        return working(
+            Reason::WaitingForMembers,
+            format!("waits for the volume of {name}"),
+        );
     };
     if incarnation != founder.incarnation {
         // Also while the Secret does not name the founder: that may be a cache that is behind, or a
         // Secret that was put back, and proves nothing about what the lost volume held.
         return stuck(
-            "FounderVolumeReplaced",
+            Reason::BootstrapVolumeReplaced,
             format!(
                 "the volume of {name} was replaced while it founded {title}: whether data exists \
                  elsewhere is unknown, so nothing is founded again. If nobody needs it, delete the \
@@ -205,15 +212,15 @@ fn operate(
         next.changes.extend(group.arrival(name));
         admit(group, next, plan);
         plan.events.push(Event {
-            reason: "Founded",
+            reason: Reason::Bootstrapped,
             message: format!("{name} founded {title}"),
         });
-        return working("Founded", format!("{name} founded {title}"));
+        return working(Reason::Bootstrapped, format!("{name} founded {title}"));
     }
     if let Some(restore) = awaited_restore(group, status) {
         return restore;
     }
-    let founding = working("Founding", format!("{name} founds {title}"));
+    let founding = working(Reason::Bootstrapping, format!("{name} founds {title}"));
     if !is_recorded_on_secret(group, founder) {
         // That record comes first: it outlives the Database together with what is founded now.
         return founding;
@@ -221,11 +228,16 @@ fn operate(
     if group.wanted.manifest.membership.founding == Founding::Together {
         admit_beside(group, next, plan, founder);
     }
-    plan.operations
-        .push(group.operation(name, &id, Act::Verb(Verb::Found), Reason::Create, name));
+    plan.operations.push(group.operation(
+        name,
+        &id,
+        Act::Verb(Verb::Found),
+        CallReason::Create,
+        name,
+    ));
     match report.filter(|report| report.state == OperationState::Failed) {
         Some(report) => stuck(
-            "FoundingFailed",
+            Reason::BootstrapFailed,
             format!("{name}: {}", why_not_done(report)),
         ),
         None => founding,

@@ -1,10 +1,11 @@
 //! Growing: members that run become part of the engine's membership, one at a time unless the type
 //! takes sets.
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, Founder, GroupStatus, MemberRecord};
 use backlot_standard::manifest::{MembershipChange, StartOrder};
 use backlot_standard::operation::{Act, OperationReport, OperationState};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{DataState, JoinOutput};
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
@@ -30,7 +31,7 @@ pub(super) fn join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     if !coming.is_empty() && !is_joining {
         let names: Vec<_> = coming.iter().map(|member| member.name.as_str()).collect();
         plan.activities.push(working(
-            "WaitsForMembers",
+            Reason::WaitingForMembers,
             format!("waits for {}", names.join(", ")),
         ));
     }
@@ -143,14 +144,14 @@ fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
         }
         let Some(place) = group.place(Verb::Join, name) else {
             let message = format!("{name} waits for a member to join through");
-            plan.activities.push(working("JoinWaits", message));
+            plan.activities.push(working(Reason::JoinPending, message));
             if is_one_at_a_time {
                 return;
             }
             continue;
         };
         plan.activities
-            .push(working("Joining", format!("{name} joins")));
+            .push(working(Reason::Joining, format!("{name} joins")));
         // From now on the engine may count on what this volume confirms: no other takes its place.
         let mut members = next.members.iter_mut();
         if let Some(member) = members.find(|member| member.name == *name) {
@@ -200,7 +201,7 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     if !group.is_running(name) {
         if is_at_work(group, change) || may_be_running(group, name) {
             let said = format!("{name} joins, and does not answer now");
-            plan.activities.push(working("Joining", said));
+            plan.activities.push(working(Reason::Joining, said));
         } else {
             // Others need not wait for a member that does not come up.
             forget(next, change);
@@ -209,7 +210,7 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     }
     let Some(place) = group.place(Verb::Join, name) else {
         let message = format!("{name} waits for a member to join through");
-        plan.activities.push(working("JoinWaits", message));
+        plan.activities.push(working(Reason::JoinPending, message));
         return;
     };
     if place != *asked && !is_at_work(group, change) {
@@ -218,17 +219,23 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
             known.asked = Some(place.clone());
         }
         plan.activities
-            .push(working("Joining", format!("{name} joins")));
+            .push(working(Reason::Joining, format!("{name} joins")));
         return;
     }
     plan.activities.push(match report {
-        Some(report) if report.state == OperationState::Failed => {
-            stuck("JoinFailed", format!("{name}: {}", why_not_done(report)))
-        }
-        other => working("Joining", format!("{name} joins{}", how_far(other))),
+        Some(report) if report.state == OperationState::Failed => stuck(
+            Reason::JoinFailed,
+            format!("{name}: {}", why_not_done(report)),
+        ),
+        other => working(Reason::Joining, format!("{name} joins{}", how_far(other))),
     });
-    plan.operations
-        .push(group.operation(asked, id, Act::Verb(Verb::Join), Reason::Create, name));
+    plan.operations.push(group.operation(
+        asked,
+        id,
+        Act::Verb(Verb::Join),
+        CallReason::Create,
+        name,
+    ));
 }
 
 /// A member that has joined is on record until it serves.
@@ -239,7 +246,7 @@ fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: 
         forget(next, change);
     } else {
         let said = format!("{name} has joined and catches up");
-        plan.activities.push(working("Joining", said));
+        plan.activities.push(working(Reason::Joining, said));
     }
 }
 
@@ -281,11 +288,11 @@ fn enter(
         member.engine_id = engine_id;
     }
     plan.events.push(Event {
-        reason: "MemberJoined",
+        reason: Reason::MemberJoined,
         message: format!("{name} joined"),
     });
     plan.activities
-        .push(working("Joining", format!("{name} joined")));
+        .push(working(Reason::Joining, format!("{name} joined")));
 }
 
 /// The engine's own id that `found` or `join` answered.

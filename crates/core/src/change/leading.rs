@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
@@ -73,10 +74,11 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
             next.leader = Some(member.name.clone());
             next.epoch = group.record.epoch + 1;
             plan.events.push(Event {
-                reason: "LeaderNamed",
+                reason: Reason::LeaderAssigned,
                 message: message.clone(),
             });
-            plan.activities.push(working("LeaderNamed", message));
+            plan.activities
+                .push(working(Reason::LeaderAssigned, message));
         }
         Some(_) | None => {
             let is_silent =
@@ -86,7 +88,7 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
                 .find(is_silent)
                 .map(|member| member.name.as_str());
             plan.activities.push(working(
-                "WaitsForMembers",
+                Reason::WaitingForMembers,
                 format!(
                     "who leads is decided when {} answers: it may have the newest data",
                     silent.unwrap_or("a member")
@@ -112,7 +114,7 @@ pub(super) fn note_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mu
     }
     if next.leader.as_ref() != Some(&newest.leader) {
         plan.events.push(Event {
-            reason: "LeaderElected",
+            reason: Reason::LeaderElected,
             message: format!("{} leads since election {}", newest.leader, newest.term),
         });
     }
@@ -139,14 +141,15 @@ fn tell_of_promises(group: &Group<'_>, plan: &mut Plan) {
         && vote < wanted
     {
         let message = format!("{vote} of {wanted} members vote; the others catch up first");
-        plan.activities.push(working("VotesMissing", message));
+        plan.activities.push(working(Reason::VotesMissing, message));
     }
     if let (Some(level), Some(wanted)) = (status.config.durability, group.wanted.durability)
         && level != wanted
     {
         let message =
             format!("writes are {level:?} until a majority has everything, then {wanted:?}");
-        plan.activities.push(working("DurabilityPending", message));
+        plan.activities
+            .push(working(Reason::DurabilityPending, message));
     }
 }
 
@@ -175,7 +178,7 @@ fn may_have_data(group: &Group<'_>, member: &MemberRecord) -> bool {
 
 fn waits_for_former(leader: &str) -> Activity {
     stuck(
-        "WaitsForMembers",
+        Reason::WaitingForMembers,
         format!(
             "{leader} led and may still take writes: another one leads when its pod is gone. If its \
              node is lost, make sure that the machine is off and stays off, then delete the pod by force"

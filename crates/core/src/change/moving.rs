@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::changes::Forbidden;
 use backlot_standard::manifest::{Elections, Leadership};
@@ -120,7 +121,9 @@ fn rebuild(
     let name = &member.name;
     if corruption::is_delayed(group, order) {
         let message = format!("{name} has unreadable data and will be rebuilt from the others");
-        return plan.activities.push(working("RebuildWaits", message));
+        return plan
+            .activities
+            .push(working(Reason::RebuildPending, message));
     }
     let is_well = group.is_healthy(name) && member.state == MemberState::Joined;
     // A move waits for a sick member, which therefore does not wait for the move.
@@ -136,7 +139,7 @@ fn rebuild(
     if let Some(why) = why {
         let tell = if is_turn { stuck } else { working };
         plan.activities
-            .push(tell("RebuildWaits", format!("{name} stays: {why}")));
+            .push(tell(Reason::RebuildPending, format!("{name} stays: {why}")));
     } else if is_well {
         for change in next.changes.iter_mut().filter(|known| *known == order) {
             change.kind = ChangeKind::Move;
@@ -145,7 +148,7 @@ fn rebuild(
         removal::mark(group, next, member);
         let message = format!("{name} is not well and leaves first; its claims are kept");
         plan.events.push(Event {
-            reason: "Rebuilding",
+            reason: Reason::Rebuilding,
             message,
         });
     }
@@ -214,15 +217,16 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
                 }
             }
             working(
-                "MoveWaits",
+                Reason::MovePending,
                 format!("it is not known yet which nodes can have the volumes of {name}"),
             )
         }
         (None, Some(why)) => match (why_not_all_move(group), first_unhealthy(group)) {
-            (Some(impossible), _) => stuck("MoveRefused", waits(&impossible)),
-            (None, Some(sick)) => {
-                working("MoveWaits", waits(&format!("{sick} must be healthy first")))
-            }
+            (Some(impossible), _) => stuck(Reason::MoveRefused, waits(&impossible)),
+            (None, Some(sick)) => working(
+                Reason::MovePending,
+                waits(&format!("{sick} must be healthy first")),
+            ),
             (None, None) => {
                 next.changes.push(Change::new(ChangeKind::Move, name));
                 let message = format!(
@@ -230,10 +234,10 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
                     counted(due.len(), "member", "members")
                 );
                 plan.events.push(Event {
-                    reason: "Moving",
+                    reason: Reason::Moving,
                     message: message.clone(),
                 });
-                working("Moving", message)
+                working(Reason::Moving, message)
             }
         },
     };
@@ -263,7 +267,7 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
     let Some(member) = group.member(name).filter(|_| has_successor) else {
         return plan
             .activities
-            .push(working("Moving", format!("{name} gets a successor")));
+            .push(working(Reason::Moving, format!("{name} gets a successor")));
     };
     let fullest = |member: &MemberRecord| {
         group
@@ -278,20 +282,26 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
         is_smaller && misplacement(group, it).is_none() && fullest(it) >= Some(TOO_FULL)
     });
     let activity = if let Some(sick) = first_unhealthy(group) {
-        working("MoveWaits", stays(&format!("{sick} must be healthy first")))
+        working(
+            Reason::MovePending,
+            stays(&format!("{sick} must be healthy first")),
+        )
     } else if let Some(full) = full {
         stuck(
-            "MoveWaits",
+            Reason::MovePending,
             stays(&format!(
                 "the volume of {} is nearly full. Raise spec.storage.size",
                 full.name
             )),
         )
     } else if let Some(why) = removal::why_it_stays(group, member) {
-        stuck("MoveWaits", stays(&why))
+        stuck(Reason::MovePending, stays(&why))
     } else {
         removal::mark(group, next, member);
-        working("Moving", format!("{name} has a successor, and leaves"))
+        working(
+            Reason::Moving,
+            format!("{name} has a successor, and leaves"),
+        )
     };
     plan.activities.push(activity);
 }

@@ -1,8 +1,9 @@
 //! Spreading data after the set of members has changed, for types that need it.
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus};
 use backlot_standard::operation::{Act, OperationState};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 
 use super::{Progress, how_far, why_not_done};
@@ -47,19 +48,22 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);
         plan.activities
-            .push(working("Rebalanced", "data was spread"));
+            .push(working(Reason::Rebalanced, "data was spread"));
         return Progress::Busy;
     }
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => {
-            stuck("RebalanceFailed", why_not_done(report))
+            stuck(Reason::RebalanceFailed, why_not_done(report))
         }
-        other => working("Rebalancing", format!("spreads data{}", how_far(other))),
+        other => working(
+            Reason::Rebalancing,
+            format!("spreads data{}", how_far(other)),
+        ),
     });
     if let Some(asked) = asked.filter(|asked| group.is_running(asked)) {
         let act = Act::Verb(Verb::Rebalance);
         plan.operations
-            .push(group.operation(asked, &id, act, Reason::Create, asked));
+            .push(group.operation(asked, &id, act, CallReason::Create, asked));
     } else {
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);

@@ -7,10 +7,11 @@
 
 use std::cmp::Reverse;
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::MembershipChange;
 use backlot_standard::operation::{Act, OperationReport, OperationState};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{DataState, Exit, MembershipOutput};
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::{RunsOn, Verb};
@@ -75,7 +76,10 @@ pub(super) fn choose(
     if let Some((victim, why)) = founding::unexplained_data(group, &victims)
         .or_else(|| first_reason_to_stay(group, &victims))
     {
-        return Some(stuck("ShrinkWaits", format!("{victim} stays: {why}")));
+        return Some(stuck(
+            Reason::ScaleDownBlocked,
+            format!("{victim} stays: {why}"),
+        ));
     }
     for victim in &victims {
         mark(group, next, victim);
@@ -233,7 +237,7 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             take(group, next, plan, member, step);
         } else {
             plan.activities.push(working(
-                "Leaving",
+                Reason::Leaving,
                 format!("{} left and is removed", member.name),
             ));
             if objects::remove_member(group, member, plan) {
@@ -248,7 +252,7 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         .any(|member| member.state == MemberState::Leaving);
     if is_marking && !is_any_going {
         plan.activities
-            .push(working("Shrinking", "a member is to leave"));
+            .push(working(Reason::ScalingDown, "a member is to leave"));
     }
     if is_marking || is_any_going {
         Progress::Busy
@@ -271,10 +275,15 @@ enum Step {
 
 fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
     let name = &member.name;
-    let stays = |why: &str| Step::Stay(stuck("ShrinkWaits", format!("{name} stays: {why}")));
+    let stays = |why: &str| {
+        Step::Stay(stuck(
+            Reason::ScaleDownBlocked,
+            format!("{name} stays: {why}"),
+        ))
+    };
     if may_vote(group, name) {
         let why = format!("{name} stays until the leader says that it does not vote any more");
-        return Step::Stay(working("Leaving", why));
+        return Step::Stay(working(Reason::Leaving, why));
     }
     let lists = match membership::read(group, name) {
         Ok(lists) => lists,
@@ -299,7 +308,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         let engine = &group.wanted.manifest.engine;
         return if group.wanted.manifest.membership.quorum {
             Step::Stay(stuck(
-                "ShrinkNotSupported",
+                Reason::ScaleDownUnsupported,
                 format!(
                     "{name} stays: the image of {engine} has no verb that could remove it. Set the \
                      members back"
@@ -319,7 +328,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         // The image cannot tell; its own check in the verb is the proof.
         (true, None) => Step::HasLeft,
         (true, Some(first)) if !is_listed(first) => Step::Stay(working(
-            "Leaving",
+            Reason::Leaving,
             format!("{name} left; not every member knows it yet"),
         )),
         // An old peer brought it back: it is removed once more, under another id.
@@ -351,11 +360,11 @@ fn take(
             next.changes
                 .retain(|change| change.member != *name || change.kind == ChangeKind::Rebuild);
             plan.events.push(Event {
-                reason: "MemberLeft",
+                reason: Reason::MemberLeft,
                 message: format!("{name} left"),
             });
             plan.activities.push(working(
-                "Leaving",
+                Reason::Leaving,
                 format!("{name} left; its pod goes next"),
             ));
         }
@@ -374,7 +383,7 @@ fn call(
     let (name, verb_name) = (&member.name, verb.name());
     let Some(place) = group.place(verb, name) else {
         let why = format!("{name} stays: no member answers that could carry out its {verb_name}");
-        plan.activities.push(stuck("ShrinkWaits", why));
+        plan.activities.push(stuck(Reason::ScaleDownBlocked, why));
         return;
     };
     let recorded = group.change(ChangeKind::Leave, name);
@@ -393,14 +402,19 @@ fn call(
     let report = recorded.and_then(|change| report(group, change));
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => stuck(
-            "LeaveFailed",
+            Reason::LeaveFailed,
             format!("{name} is not removed: {}", why_not_done(report)),
         ),
-        other => working("Leaving", format!("{name} leaves{}", how_far(other))),
+        other => working(Reason::Leaving, format!("{name} leaves{}", how_far(other))),
     });
     if is_recorded {
-        plan.operations
-            .push(group.operation(&place, &id, Act::Verb(verb), Reason::Leave, name));
+        plan.operations.push(group.operation(
+            &place,
+            &id,
+            Act::Verb(verb),
+            CallReason::Leave,
+            name,
+        ));
         return;
     }
     if recorded.is_some_and(|change| is_at_work(group, change)) {

@@ -1,6 +1,7 @@
 //! Members that are down take up the wanted revision at once, unless that is known to keep another one
 //! down.
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
@@ -71,7 +72,7 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             let change = describe(group, member);
             member.revision = group.revision;
             plan.activities.push(working(
-                "Updating",
+                Reason::Updating,
                 format!("{} is down and takes up {change}", member.name),
             ));
         }

@@ -4,6 +4,7 @@
 //! Invariant: only a claim that the API server does not have proves a loss, or a volume whose node it does not
 //! have. Silence of a member or its node does not, and neither does a watch.
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
@@ -38,10 +39,10 @@ pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
             removal::mark(group, next, member);
             let message = format!("{name} is lost with its volume; another one takes its place");
             plan.events.push(Event {
-                reason: "Replacing",
+                reason: Reason::Replacing,
                 message: message.clone(),
             });
-            plan.activities.push(working("Replacing", message));
+            plan.activities.push(working(Reason::Replacing, message));
         }
     }
 }
@@ -109,7 +110,7 @@ impl Loss {
             ),
         };
         stuck(
-            "VolumeLost",
+            Reason::VolumeLost,
             format!(
                 "{gone}, with its data, and no other member takes its place by itself: {why}. Take {back} \
                  back, or remove the member by one member less, then add one again"

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
@@ -33,7 +34,7 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             next.changes.retain(|known| known != change);
         }
         plan.activities.push(working(
-            "Resizing",
+            Reason::Resizing,
             format!("{} is resized while it runs", change.member),
         ));
         return Progress::Busy;
@@ -75,7 +76,7 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
                 member.name,
                 describe(group, member)
             );
-            plan.activities.push(working("Resizing", message));
+            plan.activities.push(working(Reason::Resizing, message));
         }
     }
     Progress::Busy
@@ -120,7 +121,7 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
         let message = format!("{name} did not get it while it runs, and waits for a new pod");
         plan.events
             .extend((runs == BETWEEN_REVISIONS).then_some(Event {
-                reason: "ResizeFailed",
+                reason: Reason::ResizeFailed,
                 message,
             }));
         return None;

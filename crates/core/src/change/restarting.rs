@@ -4,10 +4,11 @@
 //! Invariants: the first member that does not come back stops the rest; reverting the spec repairs it
 //! first. Nobody goes down by a decision that was made before the others were looked at.
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::link::LinkRole;
 use backlot_standard::operation::Act;
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::ClusterHealth;
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
@@ -98,7 +99,7 @@ fn go_on_restarting(
         }
         if has_begun || may_still_begin(facts, plan)? {
             plan.operations
-                .push(group.operation(name, id, Act::Restart, Reason::Config, name));
+                .push(group.operation(name, id, Act::Restart, CallReason::Config, name));
         }
     } else if group.is_healthy(name) && !group.is_catching_up(change) {
         return None;
@@ -107,7 +108,7 @@ fn go_on_restarting(
     let left = facts.waiting - usize::from(!is_same_run);
     let all = group.record.members.len();
     let message = format!("{name} restarts{why}; {left} of {all} members left");
-    Some(working("Restarting", message))
+    Some(working(Reason::Restarting, message))
 }
 
 fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option<Activity> {
@@ -127,7 +128,7 @@ fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option
         if may_still_begin(facts, plan)? {
             objects::replace_pod(pod, plan);
         }
-        return Some(working("Updating", format!("{name} gets a new pod")));
+        return Some(working(Reason::Updating, format!("{name} gets a new pod")));
     }
     if is_new && group.is_healthy(name) && !group.is_catching_up(change) {
         return None;
@@ -144,13 +145,16 @@ fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option
         .and_then(|pod| pods::trouble(pod).or_else(crash));
     Some(match why {
         Some(why) => stuck(
-            "UpdateStopped",
+            Reason::UpdateStopped,
             format!(
                 "{name} does not come up after the change: {why}. The other members stay as they \
                  are; set the spec back to undo it"
             ),
         ),
-        None => working("Updating", format!("{name} comes up with its new pod")),
+        None => working(
+            Reason::Updating,
+            format!("{name} comes up with its new pod"),
+        ),
     })
 }
 
@@ -281,7 +285,9 @@ pub(super) fn is_next_pod_taken(
     let message = |why: &str| format!("{name} stays as it is: {why}");
     match group.snapshot.answers.pods.get(name) {
         Some(Observed::Known(()) | Observed::Absent) => Ok(()),
-        Some(Observed::Unknown(why)) => Err(Obstacle::Waits(stuck("UpdateRefused", message(why)))),
+        Some(Observed::Unknown(why)) => {
+            Err(Obstacle::Waits(stuck(Reason::UpdateRefused, message(why))))
+        }
         None => {
             // What cannot be made yet is told of when it is due.
             let revision = group.wanted_revision();
@@ -309,7 +315,10 @@ fn restart_waits(facts: &Facts<'_>, why: &str) -> Activity {
     } else {
         "a restart"
     };
-    working("RestartWaits", format!("{members} for {what}; {why}"))
+    working(
+        Reason::RestartPending,
+        format!("{members} for {what}; {why}"),
+    )
 }
 
 fn window_is_closed(facts: &Facts<'_>) -> Option<Activity> {
@@ -339,7 +348,7 @@ fn settings_were_refused(facts: &Facts<'_>) -> Option<Activity> {
     });
     let (name, error) = refused.filter(|_| !facts.is_update)?;
     Some(stuck(
-        "SettingsNotApplied",
+        Reason::SettingsNotApplied,
         format!("{name} does not take up its settings, so nobody else restarts for them: {error}"),
     ))
 }
@@ -449,10 +458,12 @@ fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
         }])),
         Some(Observed::Known(answer)) if answer.allowed.iter().any(|known| known == name) => Ok(()),
         Some(Observed::Known(_) | Observed::Absent) => Err(Obstacle::Waits(working(
-            "RestartWaits",
+            Reason::RestartPending,
             message("the engine does not allow its restart now"),
         ))),
-        Some(Observed::Unknown(why)) => Err(Obstacle::Waits(stuck("RestartWaits", message(why)))),
+        Some(Observed::Unknown(why)) => {
+            Err(Obstacle::Waits(stuck(Reason::RestartPending, message(why))))
+        }
     }
 }
 
@@ -478,11 +489,11 @@ fn begin(facts: &Facts<'_>, next: &mut GroupStatus) -> Activity {
             member.revision = group.revision;
         }
         let message = format!("{name} takes up {change}; {left} of {all} members left");
-        return working("Updating", message);
+        return working(Reason::Updating, message);
     }
     let keys = status.map(|status| status.config.pending_restart.join(", "));
     working(
-        "Restarting",
+        Reason::Restarting,
         format!(
             "{name} restarts for {}; {left} of {all} members left",
             keys.unwrap_or_default()

@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::StartOrder;
 
@@ -91,7 +92,7 @@ pub(crate) fn grow(
     }
     (missing > 0).then(|| {
         stuck(
-            "NoFreeOrdinal",
+            Reason::NoFreeOrdinal,
             format!(
                 "{} of {} cannot be added: every number from {first} to {last} is a member's or that \
                  of a volume left behind. Delete the claims that are not needed",

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{MemberRecord, Revision};
 use backlot_standard::config::{Apply, RoleOrder};
 use backlot_standard::manifest::RollOrder;
 use backlot_standard::verb::Verb;
 
 use crate::cluster::Group;
-use crate::reason::{Activity, WINDOW_CLOSED, working};
+use crate::reason::{Activity, working};
 use crate::revision::{differences, is_resize};
 use crate::wanted::Wanted;
 use crate::{gates, pods};
@@ -78,7 +79,7 @@ pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Opti
         "{} waits for the maintenance window, which opens at {opens}",
         member.name
     );
-    (!is_ordered).then(|| working(WINDOW_CLOSED, message))
+    (!is_ordered).then(|| working(Reason::WaitingForMaintenanceWindow, message))
 }
 
 /// The place of a group among those that restart.

@@ -3,11 +3,12 @@
 //!
 //! Invariant: that the point of no return is passed is recorded before `upgrade-step` is asked for.
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, HeldPlan, MemberRecord, UpgradeRecord};
 use backlot_api::labels;
 use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, line};
 use backlot_standard::operation::{Act, OperationState};
-use backlot_standard::request::{MemberState, Reason};
+use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
@@ -69,7 +70,7 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
                 manifest.version
             );
             plan.events.push(Event {
-                reason: "Upgrading",
+                reason: Reason::Upgrading,
                 message,
             });
         }
@@ -132,7 +133,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
         .filter(|it| !it.passed && line(&it.to) == line(&group.wanted.manifest.version))?;
     if group.wanted.is_superseded {
         return Some(paused(
-            "AwaitsApproval",
+            Reason::WaitingForApproval,
             "the upgrade does not go on while a plan for another version waits",
         ));
     }
@@ -146,7 +147,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
 
 fn passed(upgrade: &UpgradeRecord) -> Event {
     Event {
-        reason: "PointOfNoReturnPassed",
+        reason: Reason::PointOfNoReturnPassed,
         message: format!("members cannot go back to {} any more", upgrade.from),
     }
 }
@@ -163,7 +164,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     // With nothing else to do, a healthy member runs the wanted revision.
     if let Some(sick) = group.cluster_members().find(|member| !is_ready(member)) {
         plan.activities.push(working(
-            "Upgrading",
+            Reason::Upgrading,
             format!("the upgrade ends when {} is healthy", sick.name),
         ));
         return Progress::Busy;
@@ -181,7 +182,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         if is_reverted { " again" } else { "" }
     );
     plan.events.push(Event {
-        reason: "UpgradeEnded",
+        reason: Reason::UpgradeCompleted,
         message,
     });
     Progress::Settled
@@ -242,10 +243,10 @@ fn last_step(
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Done => return true,
         Some(report) if report.state == OperationState::Failed => {
-            stuck("UpgradeStepFailed", why_not_done(report))
+            stuck(Reason::UpgradeStepFailed, why_not_done(report))
         }
         other => working(
-            "Upgrading",
+            Reason::Upgrading,
             format!("the cluster takes up the formats of {to}{}", how_far(other)),
         ),
     });
@@ -254,7 +255,7 @@ fn last_step(
             asked,
             &id,
             Act::Verb(Verb::UpgradeStep),
-            Reason::Upgrade,
+            CallReason::Upgrade,
             asked,
         );
         operation

@@ -1,6 +1,8 @@
 //! Zones of members. Some engines write them into their volumes for ever: a member's zone is known before its engine
 //! first starts, and a cluster has zones from its founding on, or never.
 
+use backlot_api::Reason;
+
 use crate::cluster::Group;
 use crate::plan::Plan;
 use crate::reason::working;
@@ -24,7 +26,7 @@ pub(super) fn of(group: &Group<'_>, member: &str, plan: &mut Plan) -> Option<Str
         // The pod goes with its node.
         Some(Observed::Absent) => {}
         Some(Observed::Unknown(why)) => plan.activities.push(working(
-            "WaitsForMembers",
+            Reason::WaitingForMembers,
             format!("the zone of {node} is not known yet: {why}"),
         )),
         None => plan.questions.push(Question::Zone { node }),

@@ -8,6 +8,7 @@ mod record;
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, RotationStatus};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
@@ -87,9 +88,9 @@ impl Rotation<'_> {
         let schedule = &self.wanted.rotation;
         let is_asked = self.record.is_asked || schedule.is_asked(self.record.request_id.as_ref());
         let reason = if is_asked {
-            "RotationRequested"
+            Reason::RotationRequested
         } else {
-            "Rotating"
+            Reason::Rotating
         };
         plan.activities.push(working(reason, &message));
         message
@@ -147,7 +148,7 @@ impl Rotation<'_> {
             return None;
         }
         if let Some(why) = self.old_agent() {
-            plan.activities.push(stuck("RotationWaits", &why));
+            plan.activities.push(stuck(Reason::RotationPending, &why));
             return Some(self.tell(why, plan));
         }
         next.phase = Some(Phase::Trust);
@@ -367,7 +368,7 @@ impl Rotation<'_> {
             }
             .outcome();
             plan.events.push(Event {
-                reason: "Rotated",
+                reason: Reason::Rotated,
                 message,
             });
         }

@@ -1,5 +1,6 @@
 //! What a rotation keeps in the cluster's Secret: how far it is, and the keys and passwords that come or go.
 
+use backlot_api::Reason;
 use backlot_api::labels;
 use std::collections::BTreeMap;
 
@@ -147,7 +148,7 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
             "Secret {name} is an outdated copy, whose keys or passwords have since changed. Put the newest one back, \
              or run kubectl backlot adopt {database}"
         );
-        stuck("SecretOutdated", message)
+        stuck(Reason::SecretOutdated, message)
     })
 }
 

@@ -20,9 +20,6 @@ use crate::wanted::{Wanted, WantedExposure};
 use crate::{cluster, names, tls};
 pub(crate) use services::{close_what_is_forbidden, services};
 
-/// Reason of `Ready` while nothing else is missing.
-pub(crate) const PENDING: &str = "ExposurePending";
-
 type Member<'a> = (&'a GroupStatus, &'a MemberRecord);
 
 fn bound<'a>(wanted: &Wanted, groups: &'a [GroupStatus]) -> Vec<Member<'a>> {

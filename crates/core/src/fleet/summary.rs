@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use backlot_api::Reason;
 use backlot_api::database::Window;
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::{FleetDatabase, FleetDatabaseSpec, FleetDatabaseStatus, Health};
@@ -13,7 +14,6 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use serde_json::json;
 
-use crate::reason::{REFUSED, WINDOW_CLOSED};
 use crate::{gates, stopping};
 
 /// Most labels and settings of an entry.
@@ -66,6 +66,12 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .link
             .as_ref()
             .map(|it| line(&format!("{}: {:?}, with {}", it.name, it.role, it.peer))),
+        unapplied_settings: status
+            .unapplied_settings
+            .iter()
+            .take(MOST_KEYS)
+            .map(|key| word(key))
+            .collect(),
         known_since: None,
         truncated: false,
         conditions: status
@@ -152,7 +158,8 @@ pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
     status.health = Health::Away;
     for condition in &mut status.conditions {
         condition.message = format!("it was {}: {}", condition.status, condition.message);
-        (condition.status, condition.reason) = ("Unknown".to_owned(), "SiteAway".to_owned());
+        (condition.status, condition.reason) =
+            ("Unknown".to_owned(), Reason::SiteUnreachable.to_string());
         condition.last_transition_time = Time(since);
     }
     entry
@@ -207,11 +214,9 @@ fn health(database: &Database, status: &DatabaseStatus) -> Health {
     let find = |kind: &str| status.conditions.iter().find(|it| it.type_ == kind);
     let is = |kind| find(kind).is_some_and(|it| it.status == "True");
     let is_new = status.groups.is_empty() || status.groups.iter().any(|it| !it.founded);
-    let is_refused = status
-        .summary
-        .as_ref()
-        .is_some_and(|it| it.starts_with(REFUSED));
-    let awaits_window = find("Progressing").is_some_and(|it| it.reason == WINDOW_CLOSED);
+
+    let awaits_window =
+        find("Progressing").is_some_and(|it| it.reason == Reason::WaitingForMaintenanceWindow);
     let verdicts = [
         (
             database.metadata.deletion_timestamp.is_some(),
@@ -222,7 +227,7 @@ fn health(database: &Database, status: &DatabaseStatus) -> Health {
             !is("Available") && !is_new && !database.spec.stopped,
             Health::Unavailable,
         ),
-        (is_refused, Health::Refused),
+        (status.spec_refused, Health::Refused),
         (is("Degraded"), Health::Degraded),
         (database.spec.paused, Health::Paused),
         (status.plan.is_some() || awaits_window, Health::Waiting),

@@ -2,8 +2,10 @@
 //!
 //! A missing dependency is not a failure, because GitOps tools apply objects in no fixed order.
 
+use backlot_api::Reason;
 use backlot_api::database::ChangeKind;
 use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::reason::has_reason;
 use backlot_api::{
     Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
 };
@@ -12,50 +14,49 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{Conditions, Health, HealthRules};
 use crate::fleet::rollout;
-use crate::origin::{self, VERIFICATION_FAILED};
-use crate::reason::{NEEDS_A_PERSON, REFUSED};
-use crate::stopping::STOPPED;
+use crate::origin::{self};
+use crate::reason::NEEDS_A_PERSON;
 
 /// How long a Database must be blocked before it is stalled: the cause may be transient.
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_A_PERSON`].
-const BLOCKING: [&str; 5] = [
-    "CertificateNotIssued",
-    "NameTaken",
-    "SecretMissing",
-    "SecretOutdated",
-    "SecretUnreadable",
+const BLOCKING: [Reason; 5] = [
+    Reason::CertificateNotIssued,
+    Reason::NameConflict,
+    Reason::SecretMissing,
+    Reason::SecretOutdated,
+    Reason::SecretUnreadable,
 ];
 /// Reasons of `Restored` and `Verified` for a failed restore.
-const RESTORE_FAILURES: [&str; 5] = [
-    "CopyNotAllowed",
-    "MaskFailed",
-    "RestoreFailed",
-    "RestoreRefused",
-    VERIFICATION_FAILED,
+const RESTORE_FAILURES: [Reason; 5] = [
+    Reason::RestoreNotGranted,
+    Reason::MaskFailed,
+    Reason::RestoreFailed,
+    Reason::RestoreRefused,
+    Reason::VerificationFailed,
 ];
 /// Reasons for which a link, or one half of it, needs an intervention.
-const LINK_FAILURES: [&str; 13] = [
-    "AlreadyLinked",
-    "Diverged",
-    "DoorRefused",
-    "ForceRefused",
-    "Incompatible",
-    "NeedsReseed",
-    "NotEmpty",
-    "Released",
-    "Replaced",
-    "ReseedRefused",
-    "SecretUnreadable",
-    "SwitchoverAbandoned",
-    "Unsupported",
+const LINK_FAILURES: [Reason; 13] = [
+    Reason::AlreadyLinked,
+    Reason::Diverged,
+    Reason::InvalidEndpoint,
+    Reason::ForceRefused,
+    Reason::Incompatible,
+    Reason::NeedsReseed,
+    Reason::NotEmpty,
+    Reason::Released,
+    Reason::Replaced,
+    Reason::ReseedRefused,
+    Reason::SecretUnreadable,
+    Reason::SwitchoverAbandoned,
+    Reason::Unsupported,
 ];
 
 /// Health by the primary condition, where `failures` are the reasons that need an intervention.
-fn by_reason<'a>(primary: &'a Condition, failures: &[&str]) -> Health<'a> {
+fn by_reason<'a>(primary: &'a Condition, failures: &[Reason]) -> Health<'a> {
     if primary.status == "True" {
         Health::Current
-    } else if failures.contains(&&*primary.reason) {
+    } else if has_reason(primary, failures) {
         Health::Stalled(primary)
     } else {
         Health::Reconciling(primary)
@@ -69,8 +70,7 @@ fn unless_failed<'a>(primary: &'a Condition, failure: Option<&'a Condition>) -> 
 
 impl HealthRules for Database {
     fn health<'a>(&'a self, ready: &'a Condition, now: Timestamp) -> Health<'a> {
-        let summary = self.status.as_ref().and_then(|it| it.summary.as_ref());
-        if summary.is_some_and(|it| it.starts_with(REFUSED)) && ready.reason != "ClassNotFound" {
+        if self.is_spec_refused() && ready.reason != Reason::ClassNotFound {
             return Health::Stalled(ready);
         }
         let degraded = self.true_condition("Degraded");
@@ -83,17 +83,17 @@ impl HealthRules for Database {
             )
         });
         let blocked = degraded.filter(|it| {
-            let reason = &*it.reason;
-            let stops_update = is_updating && reason == "PodNotStarting";
+            let reason = Reason::of(it);
+            let stops_update = is_updating && reason == Reason::PodNotStarting;
             (stops_update || NEEDS_A_PERSON.contains(&reason) || BLOCKING.contains(&reason))
                 && now.duration_since(it.last_transition_time.0) >= STALL_DELAY
         });
         let failed_restore = origin::told(self)
-            .filter(|it| ready.status != "True" && RESTORE_FAILURES.contains(&&*it.reason));
+            .filter(|it| ready.status != "True" && has_reason(it, &RESTORE_FAILURES));
         if let Some(cause) = blocked.or(failed_restore) {
             return Health::Stalled(cause);
         }
-        if ready.reason == STOPPED {
+        if ready.reason == Reason::Stopped {
             return Health::Current;
         }
         if ready.status != "True" {
@@ -106,7 +106,7 @@ impl HealthRules for Database {
         });
         self.find_condition("Progressing")
             .filter(|it| it.status == "True" || is_unfinished || self.spec.paused)
-            .or(degraded.filter(|it| it.reason == "WriteFailed"))
+            .or(degraded.filter(|it| it.reason == Reason::WriteFailed))
             .or(self
                 .find_condition("Protected")
                 .filter(|it| it.status != "True"))
@@ -123,12 +123,12 @@ impl HealthRules for Account {
         by_reason(
             primary,
             &[
-                "AccountRefused",
-                "DropRefused",
-                "EngineRefuses",
-                "NotOffered",
-                "PasswordRefused",
-                "SecretUnreadable",
+                Reason::InvalidAccount,
+                Reason::DropRefused,
+                Reason::RejectedByEngine,
+                Reason::Unsupported,
+                Reason::InvalidPassword,
+                Reason::SecretUnreadable,
             ],
         )
     }
@@ -139,20 +139,20 @@ impl HealthRules for Backup {
 
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
         let verified = self.find_condition("Verified");
-        let damaged = verified.filter(|it| RESTORE_FAILURES.contains(&&*it.reason));
+        let damaged = verified.filter(|it| has_reason(it, &RESTORE_FAILURES));
         unless_failed(primary, self.true_condition("Failed").or(damaged))
     }
 }
 
 impl HealthRules for BackupStore {
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
-        by_reason(primary, &["StoreFailed"])
+        by_reason(primary, &[Reason::StoreFailed])
     }
 }
 
 impl HealthRules for DatabaseClass {
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
-        by_reason(primary, &["ImageRefused", "NoVersions"])
+        by_reason(primary, &[Reason::ImageRefused, Reason::NoVersions])
     }
 }
 
@@ -173,7 +173,12 @@ impl HealthRules for DatabaseObject {
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
         by_reason(
             primary,
-            &["Drifted", "DropRefused", "EngineRefuses", "ObjectRefused"],
+            &[
+                Reason::Drifted,
+                Reason::DropRefused,
+                Reason::RejectedByEngine,
+                Reason::InvalidObject,
+            ],
         )
     }
 }

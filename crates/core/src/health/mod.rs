@@ -6,12 +6,13 @@
 
 mod kinds;
 
+use backlot_api::Reason;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::conditions::is_derived;
 pub use crate::conditions::{
-    Conditions, NOT_FULLY_APPLIED, RECONCILING, STALLED, WRITE_REJECTED, is_managed, is_rejection,
+    Conditions, RECONCILING, STALLED, WRITE_REJECTED, is_managed, is_rejection,
 };
 use crate::reason::truncate;
 
@@ -115,13 +116,13 @@ pub fn update<K: HealthRules>(object: &mut K, now: Timestamp) {
 /// Sets `Ready=False`, unless it already reports another problem.
 fn withdraw_ready<K: HealthRules>(object: &mut K, rejection: &Condition) {
     let ready = object.find_condition("Ready");
-    if ready.is_some_and(|it| it.status != "True" && it.reason != NOT_FULLY_APPLIED) {
+    if ready.is_some_and(|it| it.status != "True" && it.reason != Reason::NotFullyApplied) {
         return;
     }
     let not_ready = Condition {
         type_: "Ready".to_owned(),
         status: "False".to_owned(),
-        reason: NOT_FULLY_APPLIED.to_owned(),
+        reason: Reason::NotFullyApplied.to_string(),
         observed_generation: ready.unwrap_or(rejection).observed_generation,
         ..rejection.clone()
     };
@@ -147,7 +148,7 @@ pub fn with_rejection<K: HealthRules>(
         let condition = Condition {
             type_: type_.to_owned(),
             status: "True".to_owned(),
-            reason: WRITE_REJECTED.to_owned(),
+            reason: Reason::WriteRejected.to_string(),
             message: truncate(message),
             observed_generation: object.meta().generation,
             last_transition_time: true_since(object, type_, now),

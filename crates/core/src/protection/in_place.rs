@@ -4,6 +4,7 @@
 //! Invariants: no member stops before the restored cluster is complete and verified; an Operation switches once, and
 //! only on the cluster that it names.
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
 use backlot_api::labels::{self, CLUSTER_UID};
 use backlot_api::operation::Restore;
@@ -16,9 +17,8 @@ use crate::build::password_key;
 use crate::conditions::Conditions as _;
 use crate::course::Course::{self, Complete, Refused, Waits};
 use crate::link_record::LinkRecord;
-use crate::origin::{RESTORE_FAILED, RESTORING, VERIFICATION_FAILED};
 use crate::quantity::show_bytes;
-use crate::reason::{REFUSED, Refusal, WRITES_BLOCKED, refuse};
+use crate::reason::{Refusal, refuse};
 use crate::snapshot::{Counterpart, ImageFacts, entry};
 use crate::{aside, course, origin, staging, stopping, validate};
 
@@ -26,9 +26,6 @@ use crate::{aside, course, origin, staging, stopping, validate};
 const START_TIMEOUT: i64 = 300;
 /// Seconds for which the staging Database may be degraded.
 const DEGRADED_TIMEOUT: i64 = 1800;
-/// Reason of an Operation until its staging Database exists.
-const STARTING: &str = "Starting";
-const RESTORE_REFUSED: &str = "RestoreRefused";
 
 /// Advances the Operations. Returns whether backups must wait.
 pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
@@ -47,14 +44,14 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             (Some(course), ..) => course,
             (None, None, _) if has_started(operation) => continue,
             (None, None, _) => Waits(
-                "NotObserved",
+                Reason::NotObserved,
                 format!(
                     "spec.database: {} does not exist or cannot be restored now; see its conditions",
                     operation.spec.database
                 ),
             ),
             (None, Some(_), Some(newer)) => Refused(
-                "Superseded",
+                Reason::Superseded,
                 format!("operation/{} replaces it", newer.name_any()),
             ),
             (None, Some(subject), None) => {
@@ -92,7 +89,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
 /// Whether the Operation's staging Database has been observed.
 fn has_started(operation: &Operation) -> bool {
     let complete = operation.find_condition("Complete");
-    complete.is_some_and(|it| it.reason == RESTORING)
+    complete.is_some_and(|it| it.reason == Reason::Restoring)
 }
 
 /// The state of an Operation that needs no staging Database, because it has switched or cannot continue.
@@ -110,7 +107,8 @@ fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
     )) = database.zip(switch)
     {
         let ready = database.find_condition("Ready");
-        let is_up = ready.is_some_and(|it| it.status == "True" || it.reason == WRITES_BLOCKED)
+        let is_up = ready
+            .is_some_and(|it| it.status == "True" || it.reason == Reason::WritesBlocked)
             || stopping::is_stopped(database);
         return Some(if is_up && origin::pending_switch(database).is_none() {
             Complete(format!(
@@ -118,7 +116,7 @@ fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
             ))
         } else {
             Waits(
-                RESTORING,
+                Reason::Restoring,
                 format!("switching to the restored cluster: {}", summary(database)),
             )
         });
@@ -126,13 +124,13 @@ fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
     if has_started(operation) {
         return database
             .is_none()
-            .then(|| Refused(RESTORE_FAILED, "the Database was deleted".to_owned()));
+            .then(|| Refused(Reason::RestoreFailed, "the Database was deleted".to_owned()));
     }
     (since(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
         let last = operation.find_condition("Complete");
         let why = last.map_or("the operator was not running", |it| &it.message);
         Refused(
-            RESTORE_REFUSED,
+            Reason::RestoreRefused,
             format!("not started within {START_TIMEOUT} seconds: {why}"),
         )
     })
@@ -191,7 +189,7 @@ fn stage(
     }
     if has_started(operation) {
         return Err(refuse(
-            RESTORE_FAILED,
+            Reason::RestoreFailed,
             format!("the staging Database {name} was deleted"),
         ));
     }
@@ -201,7 +199,7 @@ fn stage(
         // Snapshots are only watched from now on.
         return match facts.volume_snapshots {
             Some(_) => Err(refusal),
-            None => Ok(Waits(STARTING, refusal.message)),
+            None => Ok(Waits(Reason::Starting, refusal.message)),
         };
     }
     if !staging::is_announced(subject.database()) {
@@ -212,7 +210,7 @@ fn stage(
         ))));
     }
     Ok(Waits(
-        STARTING,
+        Reason::Starting,
         format!("creating the staging Database {name}"),
     ))
 }
@@ -229,7 +227,7 @@ fn follow(
     let (name, progress) = (database.name_any(), summary(database));
     let restored = origin::told(database);
     let outcome = restored.map(|it| it.message.clone()).unwrap_or_default();
-    for reason in [RESTORE_FAILED, VERIFICATION_FAILED] {
+    for reason in [Reason::RestoreFailed, Reason::VerificationFailed] {
         if restored.is_some_and(|it| it.reason == reason) {
             return Err(refuse(reason, outcome));
         }
@@ -237,34 +235,34 @@ fn follow(
     let is_stuck = database.true_condition("Degraded").is_some_and(|it| {
         since(it.last_transition_time.0, facts.now) > DEGRADED_TIMEOUT
             // Retries have their own limit.
-            && restored.is_none_or(|it| it.reason != origin::RETRYING)
+            && restored.is_none_or(|it| it.reason != Reason::RestoreRetrying)
     });
-    if is_stuck || progress.starts_with(REFUSED) {
+    if is_stuck || database.is_spec_refused() {
         return Err(refuse(
-            RESTORE_FAILED,
+            Reason::RestoreFailed,
             format!("staging Database {name}: {progress}"),
         ));
     }
     if !aside::can_switch_to(staged) {
         return Ok(Waits(
-            RESTORING,
+            Reason::Restoring,
             format!("restoring into the staging Database {name}: {progress}"),
         ));
     }
     is_possible(subject, restore)?;
     if !is_compatible(subject, staged) {
         let message = "the version or a password of the Database changed during the restore; create another Operation";
-        return Err(refuse(RESTORE_REFUSED, message));
+        return Err(refuse(Reason::RestoreRefused, message));
     }
     if let Some(obstacle) = aside::unstoppable_pod(subject.snapshot, &restore.replaces) {
         return Ok(Waits(
-            RESTORING,
+            Reason::Restoring,
             format!("the switch waits: {}", obstacle.message),
         ));
     }
     if is_backing_up(facts) {
         let message = "the switch waits for a running backup; delete the Backup to switch now";
-        return Ok(Waits(RESTORING, message.to_owned()));
+        return Ok(Waits(Reason::Restoring, message.to_owned()));
     }
     write_status(subject, step, |status| {
         status.in_place = Some(InPlace {
@@ -276,7 +274,7 @@ fn follow(
         });
     });
     Ok(Waits(
-        RESTORING,
+        Reason::Restoring,
         "switching to the restored cluster".to_owned(),
     ))
 }
@@ -345,7 +343,7 @@ fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
     let Restore { from, replaces, .. } = restore;
     let (snapshot, wanted) = (subject.snapshot, subject.wanted);
     taking::method(subject)?;
-    preflight::check_topology(wanted).map_err(|why| refuse(RESTORE_REFUSED, why))?;
+    preflight::check_topology(wanted).map_err(|why| refuse(Reason::RestoreRefused, why))?;
     // New members are created from the current spec and class.
     let validation = validate::validate(snapshot);
     let origin = snapshot.database.spec.restore_from.as_ref();
@@ -373,5 +371,5 @@ fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(refuse(RESTORE_REFUSED, why))
+    Err(refuse(Reason::RestoreRefused, why))
 }

@@ -3,6 +3,7 @@
 //! Invariants: only images that a store's administrator has listed run; a copy is masked only by a pod that succeeded.
 
 use backlot_api::BackupStore;
+use backlot_api::Reason;
 use backlot_api::backup_store::Mask;
 use backlot_api::protection::RestoreFrom;
 use kube::ResourceExt as _;
@@ -16,7 +17,7 @@ use crate::{build, names, pods};
 const AGAIN: i64 = 300;
 
 fn at_work() -> Refusal {
-    refuse("Masking", "the data is there, and is being masked")
+    refuse(Reason::Masking, "the data is there, and is being masked")
 }
 
 /// The mask that a restore names, with its name.
@@ -29,7 +30,7 @@ pub(super) fn named<'a>(
             let all: Vec<_> = store.spec.masks.keys().map(String::as_str).collect();
             let (store, all) = (store.name_any(), all.join(", "));
             let message = format!("spec.restoreFrom.maskImage: {name} is not in spec.masks of BackupStore {store} ({all})");
-            refuse("NoSuchMask", message)
+            refuse(Reason::MaskNotFound, message)
         })
     };
     from.mask_image.as_ref().map(find).transpose()
@@ -42,7 +43,7 @@ pub(super) fn advance(
     from: &RestoreFrom,
     step: &mut Step,
 ) -> Result<String, Refusal> {
-    let failed = |why: String| refuse("MaskFailed", why);
+    let failed = |why: String| refuse(Reason::MaskFailed, why);
     let store = facts
         .offers
         .store(&from.store)

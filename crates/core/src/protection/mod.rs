@@ -25,7 +25,9 @@ mod verifying;
 
 use std::time::Duration;
 
+use backlot_api::Reason;
 use backlot_api::protection::{BackupSettings, ProtectionStatus};
+use backlot_api::reason::has_reason;
 use backlot_api::{
     Backup, BackupStore, Database, DatabaseStatus, Operation, Shared, VolumeSnapshot,
 };
@@ -35,9 +37,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::conditions::NOT_FULLY_APPLIED;
 pub use crate::origin::{PROTECTED, wants_archive};
-use crate::reason::{WRITES_BLOCKED, truncate};
+use crate::reason::truncate;
 use crate::snapshot::Snapshot;
 use crate::wanted::Wanted;
 use crate::{origin, receipt, stopping};
@@ -277,10 +278,16 @@ impl<'a> Subject<'a> {
             let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
                 || ready.is_some_and(|it| {
-                    [crate::exposure::PENDING, NOT_FULLY_APPLIED, WRITES_BLOCKED]
-                        .contains(&&*it.reason)
+                    has_reason(
+                        it,
+                        &[
+                            Reason::ExposurePending,
+                            Reason::NotFullyApplied,
+                            Reason::WritesBlocked,
+                        ],
+                    )
                 })
-                || available.is_some_and(|it| it.reason == origin::LOADING)
+                || available.is_some_and(|it| it.reason == Reason::Loading)
         })
     }
 
@@ -373,7 +380,7 @@ fn is_true(conditions: &[Condition], kind: &str) -> bool {
 }
 
 /// Type of a condition, whether it holds, reason, message.
-type Said<'a> = (&'static str, bool, &'a str, &'a str);
+type Said<'a> = (&'static str, bool, Reason, &'a str);
 
 /// Sets a condition; its time changes only with its status.
 fn say(conditions: &mut Vec<Condition>, said: Said<'_>, generation: Option<i64>, now: Timestamp) {
@@ -383,7 +390,7 @@ fn say(conditions: &mut Vec<Condition>, said: Said<'_>, generation: Option<i64>,
     let condition = Condition {
         type_: kind.to_owned(),
         status: status.to_owned(),
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message: truncate(message),
         observed_generation: generation,
         last_transition_time: same.map_or(Time(now), |it| it.last_transition_time.clone()),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::backup_store::Mask;
 use backlot_api::job::{Cluster, Member, Outcome, Task};
 use backlot_api::{BackupStore, Database, Shared, labels};
@@ -100,8 +101,8 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, trouble: Option<&str>) -> Run {
 /// What keeps the pod of a job from running, if anything.
 pub(super) fn not_started(facts: &Facts<'_>, job: &str) -> Result<(), Refusal> {
     match (run(facts, job), facts.trouble) {
-        (Some(Run::Waiting(Some(why))), _) => Err(refuse("MoverNotStarting", why)),
-        (None, Some(why)) => Err(refuse("MoverNotStarting", why)),
+        (Some(Run::Waiting(Some(why))), _) => Err(refuse(Reason::MoverNotStarting, why)),
+        (None, Some(why)) => Err(refuse(Reason::MoverNotStarting, why)),
         _ => Ok(()),
     }
 }

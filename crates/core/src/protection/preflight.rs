@@ -1,5 +1,6 @@
 //! Checks whether a backup can be restored onto a Database's spec, without restoring it.
 
+use backlot_api::Reason;
 use backlot_api::labels;
 
 use super::{Facts, Subject, log_status, taken};
@@ -8,8 +9,6 @@ use crate::reason::{Refusal, refuse};
 use crate::snapshot::{belongs_to, label};
 use crate::volumes;
 use crate::wanted::{Wanted, WantedComponent};
-
-const NOT_RESTORABLE: &str = "NotRestorable";
 
 fn data_component(wanted: &Wanted) -> Option<&WantedComponent> {
     let mut components = wanted.components.iter();
@@ -78,10 +77,10 @@ pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 
 /// Fails if the newest backup cannot be restored onto the Database's own spec.
 pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
-    check_topology(subject.wanted).map_err(|why| refuse(NOT_RESTORABLE, why))?;
+    check_topology(subject.wanted).map_err(|why| refuse(Reason::NotRestorable, why))?;
     match restore_bytes(facts, subject).zip(max_backup_bytes(subject)) {
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
-            NOT_RESTORABLE,
+            Reason::NotRestorable,
             format!(
                 "the newest backup has {} MiB{}, but a restore loads all data into one member, and a volume of {} can \
                  restore at most {} MiB. Raise spec.storage.size",

@@ -3,6 +3,7 @@
 //! A check never delays a backup or a restore: it gives up the Database's mover to them.
 
 use backlot_api::DatabaseStatus;
+use backlot_api::Reason;
 use backlot_api::backup::Taken;
 use backlot_api::job::{Outcome, Task};
 use backlot_api::protection::{BackupCheck, BackupCheckResult};
@@ -85,11 +86,11 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
     match check.result {
         BackupCheckResult::Present => Ok(()),
         BackupCheckResult::Damaged => Err(refuse(
-            "ArchiveDamaged",
+            Reason::ArchiveDamaged,
             format!("{why}. A running Database takes a new backup automatically"),
         )),
         BackupCheckResult::Failed => Err(refuse(
-            "StoreFailed",
+            Reason::StoreFailed,
             format!("cannot check the newest backup: {why}"),
         )),
     }

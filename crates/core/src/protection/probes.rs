@@ -1,5 +1,6 @@
 //! Whether a store works: a mover tries it after each edit, every five minutes, and every minute while it fails.
 
+use backlot_api::Reason;
 use backlot_api::job::{Outcome, Task};
 use backlot_api::{BackupStore, Shared};
 use jiff::Timestamp;
@@ -8,7 +9,6 @@ use kube::ResourceExt as _;
 
 use super::mover::{self, Mover, Run, Work};
 use super::{Act, find, say, since};
-use crate::conditions::NOT_FULLY_APPLIED;
 use crate::names;
 
 /// Seconds between two tries.
@@ -35,7 +35,7 @@ pub fn acts(
     let told = find(&status.conditions, "Ready").filter(|it| it.observed_generation == generation);
     let stop = || Vec::from_iter(pod.map(|pod| Act::Stop(Box::new(pod.clone()))));
     // The probe succeeded, but the deletion of its pod was rejected.
-    let is_left_over = told.is_some_and(|it| it.reason == NOT_FULLY_APPLIED)
+    let is_left_over = told.is_some_and(|it| it.reason == Reason::NotFullyApplied)
         && pod.is_some_and(crate::pods::has_mover_ended);
     let is_recent = status
         .last_probe_time
@@ -57,17 +57,21 @@ pub fn acts(
     let unstarted = Run::Waiting(trouble.map(str::to_owned));
     let (said, mut acts) = match pod.map_or(unstarted, |pod| mover::of_pod(pod, now, trouble)) {
         Run::Ended(Outcome::Failed(why), at) if since(at, now) < AGAIN => {
-            ((false, "StoreFailed", why), vec![])
+            ((false, Reason::StoreFailed, why), vec![])
         }
-        Run::Ended(Outcome::Failed(why), _) => ((false, "StoreFailed", why), stop()),
+        Run::Ended(Outcome::Failed(why), _) => ((false, Reason::StoreFailed, why), stop()),
         Run::Ended(..) => {
             status.last_probe_time = Some(now.into());
             (
-                (true, "Probed", "written, read and listed".to_owned()),
+                (
+                    true,
+                    Reason::StoreAvailable,
+                    "written, read and listed".to_owned(),
+                ),
                 vec![],
             )
         }
-        Run::Waiting(Some(why)) => ((false, "MoverNotStarting", why), start),
+        Run::Waiting(Some(why)) => ((false, Reason::MoverNotStarting, why), start),
         Run::Waiting(None) => return start,
         Run::Running => return vec![],
     };

@@ -5,6 +5,7 @@
 //! that cannot succeed ends with the reason `RestoreFailed`.
 
 use backlot_api::DatabaseStatus;
+use backlot_api::Reason;
 use backlot_api::job::{Choice, Outcome, Task};
 use backlot_api::protection::{RestoreFailures, RestoreFrom, Volume};
 use backlot_standard::status::MemberStatus;
@@ -16,7 +17,7 @@ use super::{
     Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, preflight, since, snapshots,
 };
 use crate::conditions::Conditions as _;
-use crate::origin::{self, RESTORE_FAILED, RESTORING, RETRYING, VERIFICATION_FAILED};
+use crate::origin::{self};
 use crate::reason::{Refusal, refuse};
 use crate::{founding_record, pods, staging};
 
@@ -34,7 +35,7 @@ pub(super) fn advance(
 ) -> bool {
     let database = subject.database();
     if let Some(switch) = origin::completed_switch(database) {
-        subject.say(status, (RESTORED, true, "Restored", &switch.summary));
+        subject.say(status, (RESTORED, true, Reason::Restored, &switch.summary));
         return false;
     }
     let told = find(&status.conditions, RESTORED).cloned();
@@ -46,7 +47,10 @@ pub(super) fn advance(
         return false;
     };
     let backup = status.backup.get_or_insert_default();
-    if told.as_ref().is_some_and(|it| it.reason == RESTORE_FAILED) {
+    if told
+        .as_ref()
+        .is_some_and(|it| it.reason == Reason::RestoreFailed)
+    {
         // The spec was edited after the failure.
         backup.restore_failures = None;
     }
@@ -64,7 +68,7 @@ pub(super) fn advance(
             return true;
         }
         _ if has_data => finish(facts, subject, from, status, step),
-        Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(RESTORE_FAILED, why)),
+        Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(Reason::RestoreFailed, why)),
         Some(Run::Ended(Outcome::Failed(why), at)) => {
             let failure = count_failure(status, at, &why);
             step.job = is_pausing(facts, status).then_some(job);
@@ -77,16 +81,20 @@ pub(super) fn advance(
         }
         Some(Run::Waiting(_)) | None => {
             match begin(facts, subject, (from, &job), &takers, status, step) {
-                Ok(()) if told.is_some_and(|told| told.reason == RETRYING) => return true,
+                Ok(()) if told.is_some_and(|told| told.reason == Reason::RestoreRetrying) => {
+                    return true;
+                }
                 begun => begun.map(|()| None),
             }
         }
     };
     let progress = format!("a backup of {} is being restored", from.database);
     match &state {
-        Ok(Some(message)) => subject.say(status, (RESTORED, true, "Restored", message)),
-        Ok(None) => subject.say(status, (RESTORED, false, RESTORING, &progress)),
-        Err(Refusal { reason, message }) => subject.say(status, (RESTORED, false, reason, message)),
+        Ok(Some(message)) => subject.say(status, (RESTORED, true, Reason::Restored, message)),
+        Ok(None) => subject.say(status, (RESTORED, false, Reason::Restoring, &progress)),
+        Err(Refusal { reason, message }) => {
+            subject.say(status, (RESTORED, false, *reason, message));
+        }
     }
     step.again = Some(SOON);
     // A Database that serves is backed up, also while its check waits.
@@ -105,12 +113,12 @@ fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refus
     });
     if count < MAX_ATTEMPTS {
         refuse(
-            RETRYING,
+            Reason::RestoreRetrying,
             format!("attempt {count} of {MAX_ATTEMPTS} failed: {why}"),
         )
     } else {
         refuse(
-            RESTORE_FAILED,
+            Reason::RestoreFailed,
             format!("gave up after {count} attempts: {why}"),
         )
     }
@@ -217,7 +225,7 @@ fn finish(
 ) -> Result<Option<String>, Refusal> {
     // Some engines load the data only when they bootstrap.
     let degraded = subject.database().true_condition("Degraded");
-    if let Some(failed) = degraded.filter(|it| it.reason == "FoundingFailed")
+    if let Some(failed) = degraded.filter(|it| it.reason == Reason::BootstrapFailed)
         && !is_pausing(facts, status)
     {
         return Err(count_failure(status, facts.now, &failed.message));
@@ -269,7 +277,7 @@ fn verify(
     let run = mover::run(facts, &job);
     step.job = run.as_ref().map(|_| job.clone());
     match run {
-        Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(VERIFICATION_FAILED, why)),
+        Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(Reason::VerificationFailed, why)),
         Some(Run::Ended(Outcome::Failed(why), at)) if is_staging => {
             let failure = count_failure(status, at, &why);
             step.job.take_if(|_| !is_pausing(facts, status));
@@ -277,7 +285,7 @@ fn verify(
         }
         Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
             step.job.take_if(|_| since(at, facts.now) >= AGAIN);
-            Err(refuse("NotVerifiedYet", why))
+            Err(refuse(Reason::NotVerifiedYet, why))
         }
         Some(Run::Ended(..)) => Ok(Some(format!("{what}; checked"))),
         Some(Run::Running) => Ok(None),

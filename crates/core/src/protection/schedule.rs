@@ -1,6 +1,7 @@
 //! When the next backup is due. The Backups themselves are the only memory: one that was missed is made up
 //! once, and a Database without any gets one at once.
 
+use backlot_api::Reason;
 use backlot_api::{Backup, BackupSpec, Shared, labels};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -27,7 +28,7 @@ pub(super) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, Refusal
         let message = format!(
             "spec.backup: schedule `{schedule}`: {why}. Every night at two in UTC is \"0 2 * * *\""
         );
-        refuse("InvalidSchedule", message)
+        refuse(Reason::InvalidSchedule, message)
     })
 }
 

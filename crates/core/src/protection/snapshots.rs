@@ -5,6 +5,7 @@
 //! those are deleted that do not count, and scheduled ones that are older than as many good ones as are kept and that
 //! nobody is about to restore.
 
+use backlot_api::Reason;
 use backlot_api::backup::Taken;
 use backlot_api::protection::{RestoreFrom, Volume, VolumeSnapshots};
 use backlot_api::volume_snapshot::{Content, Source, VolumeSnapshotSpec};
@@ -40,7 +41,7 @@ fn is_possible(subject: Subject<'_>) -> Result<(), Refusal> {
     let class = &subject.wanted.class;
     let refusal = || {
         refuse(
-            "BackupUnsupported",
+            Reason::BackupUnsupported,
             format!("the image of class {class} restores no volume snapshots"),
         )
     };
@@ -160,7 +161,7 @@ fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &Backup, step: &mut Ste
         })
     } else {
         Err(refuse(
-            "NoSuchDatabase",
+            Reason::DatabaseNotFound,
             "the Database was deleted and made anew",
         ))
     };
@@ -188,7 +189,7 @@ fn begin(
 ) -> Result<State, Refusal> {
     if since(made(backup), facts.now) > CUT {
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             format!("given up: {}", said(backup)),
         ));
     }
@@ -209,7 +210,7 @@ fn begin(
         >= MOST
     {
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             format!("the Database has {MOST} VolumeSnapshots; delete some"),
         ));
     }
@@ -246,7 +247,7 @@ fn begin(
             "its VolumeSnapshot is not there yet".to_owned()
         }
     };
-    Ok(State::Open("Waiting", why))
+    Ok(State::Open(Reason::Waiting, why))
 }
 
 fn content(subject: Subject<'_>, backup: &Backup, leader: &MemberStatus) -> Content {
@@ -274,13 +275,13 @@ fn watch(
         .filter(|it| Some(&it.backup) == backup.metadata.uid.as_ref());
     let is_taken = || {
         refuse(
-            "NameTaken",
+            Reason::NameConflict,
             "a VolumeSnapshot of this name is of another Backup; choose another name",
         )
     };
     let content = content.ok_or_else(is_taken)?;
     if snapshot.metadata.deletion_timestamp.is_some() {
-        return match State::Open("Waiting", said(backup)) {
+        return match State::Open(Reason::Waiting, said(backup)) {
             waits if since(made(backup), facts.now) <= CUT => Ok(waits),
             _ => begin(facts, subject, backup, acts),
         };
@@ -319,9 +320,9 @@ fn watch(
         acts.push(Act::Release(snapshot.clone()));
     }
     Ok(match status.error {
-        _ if has_changed => State::Open("Waiting", "the leader has changed".to_owned()),
-        Some(error) => State::Open("Waiting", error.message),
-        None => State::Open("Running", "the storage driver is at work".to_owned()),
+        _ if has_changed => State::Open(Reason::Waiting, "the leader has changed".to_owned()),
+        Some(error) => State::Open(Reason::Waiting, error.message),
+        None => State::Open(Reason::Running, "the storage driver is at work".to_owned()),
     })
 }
 
@@ -366,13 +367,13 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
         .filter(|it| taken(it).is_none())
     {
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             format!("{}: {}", failed.name_any(), said(failed)),
         ));
     }
     if since(due, facts.now) > schedule::GRACE {
         return Err(refuse(
-            "BackupOverdue",
+            Reason::BackupOverdue,
             format!("the volume snapshot of {due} was not begun"),
         ));
     }
@@ -391,7 +392,7 @@ pub(super) fn chosen(
     };
     let refused = |why: &str| {
         refuse(
-            "NoSuchSnapshot",
+            Reason::SnapshotNotFound,
             format!("spec.restoreFrom.volumeSnapshot: {why}"),
         )
     };

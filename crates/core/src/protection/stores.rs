@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::protection::{BackupSettings, RestoreFrom};
 use backlot_api::{BackupStore, Database, Shared, labels};
 use kube::ResourceExt;
@@ -44,7 +45,7 @@ impl<'a> Offers<'a> {
                 };
                 let namespace = self.namespace;
                 refuse(
-                    "NoSuchStore",
+                    Reason::StoreNotFound,
                     format!("no BackupStore {name} is offered to namespace {namespace}; {others}"),
                 )
             })
@@ -66,7 +67,7 @@ impl<'a> Offers<'a> {
                 "spec.restoreFrom.database: backups of namespace {namespace} are not for {own}. An administrator \
                  allows it in spec.copies of BackupStore {store}"
             );
-            return Err(refuse("CopyNotAllowed", message));
+            return Err(refuse(Reason::RestoreNotGranted, message));
         }
         Ok((store, format!("{namespace}/{name}")))
     }
@@ -93,7 +94,7 @@ impl<'a> Offers<'a> {
             "VolumeSnapshotClass {class} is not offered to namespace {namespace}. An administrator lists it in \
              spec.volumeSnapshotClasses of a BackupStore"
         );
-        Err(refuse("NoSuchSnapshotClass", message))
+        Err(refuse(Reason::SnapshotClassNotFound, message))
     }
 
     /// What holds for a Database that says nothing itself: the default of the first store that has one.

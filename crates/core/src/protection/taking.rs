@@ -1,6 +1,7 @@
 //! Backups that are not over, the oldest first. Invariant: one is Complete only by a mover's word that it
 //! has read it back.
 
+use backlot_api::Reason;
 use backlot_api::backup::Taken;
 use backlot_api::job::{Order, Outcome, Task};
 use backlot_api::protection::{BackupSettings, Keep};
@@ -38,7 +39,7 @@ pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
                 facts,
                 backup,
                 status,
-                &State::Failed(refuse("NoSuchDatabase", message)),
+                &State::Failed(refuse(Reason::DatabaseNotFound, message)),
                 step,
             );
         }
@@ -46,7 +47,7 @@ pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
 }
 
 pub(super) enum State {
-    Open(&'static str, String),
+    Open(Reason, String),
     Complete(String),
     Failed(Refusal),
 }
@@ -65,7 +66,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     for later in open.filter(|it| it.conditions().is_empty() && it.name_any() != backup.name_any())
     {
         let state = State::Open(
-            "Waiting",
+            Reason::Waiting,
             format!("Backup {} comes first", backup.name_any()),
         );
         record(facts, later, BackupStatus::default(), &state, step);
@@ -96,14 +97,14 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             State::Complete(message)
         }
         Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), _)) => {
-            State::Failed(refuse("BackupFailed", why))
+            State::Failed(refuse(Reason::BackupFailed, why))
         }
         Some(Run::Ended(
             Outcome::Restored(_) | Outcome::Done | Outcome::Verified | Outcome::Damaged(_),
             _,
-        )) => State::Failed(refuse("BackupFailed", "the mover did other work")),
+        )) => State::Failed(refuse(Reason::BackupFailed, "the mover did other work")),
         Some(Run::Running) => State::Open(
-            "Running",
+            Reason::Running,
             "the mover is at work; it tries an unreachable store for some minutes".to_owned(),
         ),
         Some(Run::Waiting(_)) | None => {
@@ -125,7 +126,7 @@ pub(super) fn method(subject: Subject<'_>) -> Result<&Method, Refusal> {
         .ok_or_else(|| {
             let class = &subject.wanted.class;
             refuse(
-                "BackupUnsupported",
+                Reason::BackupUnsupported,
                 format!("the image of class {class} makes no backups"),
             )
         })
@@ -133,7 +134,7 @@ pub(super) fn method(subject: Subject<'_>) -> Result<&Method, Refusal> {
 
 pub(super) fn is_running(subject: Subject<'_>) -> Result<(), Refusal> {
     if stopping::is_stopped(subject.database()) {
-        return Err(refuse("Stopped", "the Database is stopped"));
+        return Err(refuse(Reason::Stopped, "the Database is stopped"));
     }
     Ok(())
 }
@@ -146,7 +147,7 @@ fn is_still_meant(
 ) -> Result<(), Refusal> {
     if status.cluster_uid.as_ref() != Some(&subject.wanted.cluster_uid) {
         return Err(refuse(
-            "NoSuchDatabase",
+            Reason::DatabaseNotFound,
             "the Database was deleted and made anew",
         ));
     }
@@ -154,7 +155,7 @@ fn is_still_meant(
     let usual = subject.settings.map(|settings| &settings.store);
     if backup.spec.store.is_none() && usual.is_some() && usual != status.store.as_ref() {
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             "the Database has got another store meanwhile",
         ));
     }
@@ -173,7 +174,7 @@ fn begin(
     is_still_meant(subject, backup, status)?;
     let unnamed = || {
         refuse(
-            "NoSuchStore",
+            Reason::StoreNotFound,
             "spec.store: name a BackupStore here (--store), or in spec.backup of the Database",
         )
     };
@@ -191,14 +192,14 @@ fn begin(
             store.name_any(),
             store.spec.at_once
         );
-        return Ok(State::Open("Waiting", why));
+        return Ok(State::Open(Reason::Waiting, why));
     } else if backup
         .status
         .as_ref()
         .is_none_or(|known| known.store != status.store)
     {
         // Where it goes is written down before anything goes there.
-        return Ok(State::Open("Starting", "the mover starts".to_owned()));
+        return Ok(State::Open(Reason::Starting, "the mover starts".to_owned()));
     } else {
         let names = members.iter().map(|member| &member.member);
         let cluster = mover::cluster(
@@ -220,17 +221,17 @@ fn begin(
         match (run, facts.trouble) {
             (Some(Run::Waiting(Some(why))), _) => why,
             (_, Some(why)) => why.to_owned(),
-            _ => return Ok(State::Open("Starting", "the mover starts".to_owned())),
+            _ => return Ok(State::Open(Reason::Starting, "the mover starts".to_owned())),
         }
     };
     if since(made(backup), facts.now) > PATIENCE {
         step.acts.retain(|act| !matches!(act, Act::Start(_)));
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             format!("not begun within an hour: {why}"),
         ));
     }
-    Ok(State::Open("Waiting", why))
+    Ok(State::Open(Reason::Waiting, why))
 }
 
 /// Members that can give a backup, the best first.
@@ -349,11 +350,11 @@ pub(super) fn record(
         );
     };
     match state {
-        State::Open(reason, message) => tell(("Complete", false, reason, message)),
-        State::Complete(message) => tell(("Complete", true, "Stored", message)),
+        State::Open(reason, message) => tell(("Complete", false, *reason, message)),
+        State::Complete(message) => tell(("Complete", true, Reason::Stored, message)),
         State::Failed(Refusal { reason, message }) => {
-            tell(("Complete", false, reason, message));
-            tell(("Failed", true, reason, message));
+            tell(("Complete", false, *reason, message));
+            tell(("Failed", true, *reason, message));
         }
     }
     if backup.status.as_ref() != Some(&status) {

@@ -1,7 +1,9 @@
 //! What status says of a Database's backups. Invariant: it is Protected only by backups that are complete, of
 //! this cluster, and in the store that it names; and nothing in it changes while all is well and nothing is due.
 
+use backlot_api::Reason;
 use backlot_api::protection::BackupSettings;
+use backlot_api::reason::has_reason;
 use backlot_api::{DatabaseStatus, labels};
 use backlot_standard::backup::LogState;
 use jiff::Timestamp;
@@ -68,8 +70,8 @@ pub(super) fn tell(
     // What has an alert of its own is not hidden by a backup that failed for the same cause.
     let is_behind = matches!(log, Some(LogState::Behind(_)));
     let is_grave = |it: &Refusal| {
-        ["VerificationFailed", "ArchiveDamaged"].contains(&it.reason)
-            || it.reason == "LogBehind" && is_behind
+        [Reason::VerificationFailed, Reason::ArchiveDamaged].contains(&it.reason)
+            || it.reason == Reason::LogArchiveLagging && is_behind
     };
     parts.sort_by_key(|part| !part.as_ref().is_err_and(is_grave));
     set_protected(subject, status, parts.into_iter().collect());
@@ -81,7 +83,7 @@ fn set_protected(
     verdict: Result<String, Refusal>,
 ) {
     match verdict {
-        Ok(message) => subject.say(status, (PROTECTED, true, "BackedUp", &message)),
+        Ok(message) => subject.say(status, (PROTECTED, true, Reason::BackedUp, &message)),
         Err(Refusal { reason, message }) => {
             subject.say(status, (PROTECTED, false, reason, &message));
         }
@@ -92,7 +94,7 @@ fn set_protected(
 pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut DatabaseStatus) {
     if subject.settings.is_some() && subject.own(facts).iter().all(|it| taken(it).is_none()) {
         let message = "the current data has no backup; start the Database to take one";
-        return subject.say(status, (PROTECTED, false, "NoBackupYet", message));
+        return subject.say(status, (PROTECTED, false, Reason::NoBackupYet, message));
     }
     if let Err(Refusal { reason, message }) = presence::verdict(facts, subject) {
         return subject.say(status, (PROTECTED, false, reason, &message));
@@ -100,7 +102,7 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
     let has_recovered = presence::last_check(facts, subject)
         .zip(find(&status.conditions, PROTECTED))
         .is_some_and(|(check, protected)| {
-            ["ArchiveDamaged", "StoreFailed"].contains(&&*protected.reason)
+            has_reason(protected, &[Reason::ArchiveDamaged, Reason::StoreFailed])
                 && protected.last_transition_time < check.time
         });
     if let Some((settings, stop)) = subject
@@ -139,7 +141,7 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             (
                 PROTECTED,
                 false,
-                final_archive::NOT_ARCHIVED,
+                Reason::FinalLogNotArchived,
                 final_archive::NOT_ARCHIVED_MESSAGE,
             ),
         );
@@ -157,9 +159,9 @@ fn backups(
         .status
         .as_ref()
         .and_then(|it| find(&it.conditions, "Ready"));
-    if let Some(failed) = probe.filter(|it| it.reason == "StoreFailed") {
+    if let Some(failed) = probe.filter(|it| it.reason == Reason::StoreFailed) {
         return Err(refuse(
-            "StoreFailed",
+            Reason::StoreFailed,
             format!("BackupStore {}: {}", settings.store, failed.message),
         ));
     }
@@ -183,24 +185,25 @@ fn backups(
         of_schedule.filter_map(|it| Some((it.name_any(), find(conditions_of(it), "Failed")?)));
     if let Some((name, failed)) = failed.next() {
         return Err(refuse(
-            "BackupFailed",
+            Reason::BackupFailed,
             format!("{name}: {}", failed.message),
         ));
     }
-    let open = later
-        .find_map(|it| find(conditions_of(it), "Complete").filter(|it| it.reason == "Waiting"));
+    let open = later.find_map(|it| {
+        find(conditions_of(it), "Complete").filter(|it| it.reason == Reason::Waiting)
+    });
     let why = open
         .map(|open| format!(": {}", open.message))
         .unwrap_or_default();
     let Some((_, newest)) = newest.filter(|_| !schedule::has_other_data(facts, subject)) else {
         return Err(refuse(
-            "NoBackupYet",
+            Reason::NoBackupYet,
             format!("the first backup is not complete{why}"),
         ));
     };
     if since(due, facts.now) > schedule::GRACE + since(newest.started.0, newest.finished.0) {
         return Err(refuse(
-            "BackupOverdue",
+            Reason::BackupOverdue,
             format!("the backup of {due} is not complete{why}"),
         ));
     }
@@ -224,16 +227,13 @@ fn archive(
         let message = format!(
             "spec.backup.logArchive: class {class} has no log to archive; remove the field"
         );
-        return subject
-            .database()
-            .spec
-            .backup
-            .as_ref()
-            .map_or(Ok(""), |_| Err(refuse("LogUnsupported", message)));
+        return subject.database().spec.backup.as_ref().map_or(Ok(""), |_| {
+            Err(refuse(Reason::LogArchiveUnsupported, message))
+        });
     }
     if let Some(problem) = archive_problem(facts, subject) {
         let message = format!("{}. A new backup is taken automatically", problem.message);
-        return Err(refuse("ArchiveDamaged", message));
+        return Err(refuse(Reason::ArchiveDamaged, message));
     }
     let pod = names::archiver(facts.offers.namespace, &settings.store);
     let hint = format!(
@@ -249,7 +249,7 @@ fn archive(
             Ok("; the log is stored every minute")
         }
         Some(LogState::Current) => Err(refuse(
-            "NoBackupYet",
+            Reason::NoBackupYet,
             "no backup was made since the log is stored",
         )),
         Some(LogState::Behind(until)) => {
@@ -257,10 +257,10 @@ fn archive(
             let message = format!(
                 "the log since {until} is in no store, and is discarded if the members' volumes fill up: {hint}"
             );
-            Err(refuse("LogBehind", message))
+            Err(refuse(Reason::LogArchiveLagging, message))
         }
         Some(LogState::New) | None => Err(refuse(
-            "LogBehind",
+            Reason::LogArchiveLagging,
             format!("no member says that its log is stored: {hint}"),
         )),
     }
@@ -277,7 +277,7 @@ fn trials_of(
     };
     if let Some(failed) = verifying::last(facts, subject).filter(|last| last.status == "False") {
         return Err(refuse(
-            "VerificationFailed",
+            Reason::VerificationFailed,
             format!("a backup could not be restored: {}", failed.message),
         ));
     }
@@ -290,7 +290,7 @@ fn trials_of(
     if untried.is_some_and(|end| since(end, facts.now) > 2 * verifying::seconds(interval)) {
         let trial = verifying::trial_name(subject.database());
         return Err(refuse(
-            "VerificationOverdue",
+            Reason::VerificationOverdue,
             format!("no backup was tried for long; see Database {trial}"),
         ));
     }

@@ -2,8 +2,10 @@
 //!
 //! Invariant: only a Database that names this one as its owner is ever deleted.
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
 use backlot_api::protection::{BackupSettings, Interval, RestoreFrom};
+use backlot_api::reason::has_reason;
 use backlot_api::{Backup, Database, DatabaseSpec, labels};
 use backlot_standard::backup::LogState;
 use jiff::Timestamp;
@@ -11,9 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource as _, ResourceExt as _};
 
 use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say, since, taken};
-use crate::origin::{RESTORE_FAILED, VERIFICATION_FAILED};
 use crate::quantity::show_bytes;
-use crate::reason::QUOTA_EXCEEDED;
 use crate::volumes;
 
 /// Condition of a Backup.
@@ -113,18 +113,18 @@ fn judge(facts: &Facts<'_>, backup: &Backup, trial: &Database) -> Option<Act> {
     let of_trial = trial.status.as_ref();
     let restored = of_trial.and_then(|status| find(&status.conditions, RESTORED));
     let is_over = |it: &&Condition| {
-        it.status == "True" || [RESTORE_FAILED, VERIFICATION_FAILED].contains(&&*it.reason)
+        it.status == "True" || has_reason(it, &[Reason::RestoreFailed, Reason::VerificationFailed])
     };
     let summary = of_trial.and_then(|status| status.summary.as_deref());
     let late = format!("not restored within a day: {}", summary.unwrap_or_default());
     // That says nothing about the backup.
     let lacks_room = of_trial
         .and_then(|it| find(&it.conditions, "Ready"))
-        .is_some_and(|it| it.reason == QUOTA_EXCEEDED);
+        .is_some_and(|it| it.reason == Reason::QuotaExceeded);
     let said = match restored.filter(is_over) {
-        Some(it) => (VERIFIED, it.status == "True", &*it.reason, &*it.message),
+        Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
         None if since(trial.creation_timestamp()?.0, facts.now) > DAY && !lacks_room => {
-            (VERIFIED, false, RESTORE_FAILED, &*late)
+            (VERIFIED, false, Reason::RestoreFailed, &*late)
         }
         None => return None,
     };

@@ -5,6 +5,7 @@ mod verdict;
 mod version;
 mod warnings;
 
+use backlot_api::Reason;
 use backlot_api::database::{
     BindingReference, DatabaseStatus, GroupStatus, LastLeader, MemberRecord, Revision,
 };
@@ -19,12 +20,9 @@ use crate::build::has_leader;
 use crate::link_record::LinkRecord;
 use crate::plan::{Activity, ActivityKind, Plan};
 use crate::protection::{PROTECTED, RESTORED};
-use crate::reason::{
-    MEMBERS_RETURN, WINDOW_CLOSED, creating, is_unapplied, stuck, truncate, working,
-};
-pub use crate::reason::{NEEDS_A_PERSON, QUOTA_EXCEEDED, REFUSED};
+pub use crate::reason::NEEDS_A_PERSON;
+use crate::reason::{creating, is_unapplied, stuck, truncate, working};
 use crate::snapshot::{Snapshot, belongs_to};
-use crate::stopping::{STOPPED, STOPPING};
 use crate::validate::Validation;
 use crate::wanted::Wanted;
 use crate::{adoption, aside, credentials, exposure, names, origin, routes, tls, volumes};
@@ -38,10 +36,10 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     let previous = snapshot.database.status.clone().unwrap_or_default();
     let generation = snapshot.database.metadata.generation;
     if snapshot.database.metadata.deletion_timestamp.is_some() {
-        return stopping(previous, "Deleting", plan, generation, now);
+        return stopping(previous, Reason::Deleting, plan, generation, now);
     }
     if let Some(restore) = origin::pending_switch(&snapshot.database) {
-        let status = stopping(previous, "Restoring", plan, generation, now);
+        let status = stopping(previous, Reason::Restoring, plan, generation, now);
         return aside::status(snapshot, restore, status);
     }
     let before = previous.conditions.clone();
@@ -73,6 +71,10 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         let (is_true, reason, message) = tls::verdict(snapshot, wanted, status.tls.as_ref());
         verdict("Encrypted", is_true, reason, message)
     }));
+    status.spec_refused = verdict::is_spec_refused(&validation.refusals);
+    status.unapplied_settings = followed
+        .map(|it| it.unapplied_settings.clone())
+        .unwrap_or_default();
     status.plan.clone_from(&plan.held);
     status.last_approved = validation.approved.clone().or(status.last_approved);
     note_leader(&mut status, now);
@@ -98,9 +100,9 @@ fn note_exposure(
     }
     if !progressing.is_true {
         status.summary = Some(format!("Waits: {why}"));
-        *progressing = verdict("Progressing", true, exposure::PENDING, &why);
+        *progressing = verdict("Progressing", true, Reason::ExposurePending, &why);
     }
-    *ready = verdict("Ready", false, exposure::PENDING, why);
+    *ready = verdict("Ready", false, Reason::ExposurePending, why);
 }
 
 fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
@@ -142,7 +144,7 @@ fn followed(
     let engine = verdict::engine(snapshot, &joined, is_changing);
     let is_urgent = |it: &&Activity| {
         // Who is not well comes first; that may be why.
-        it.reason != "VolumeNearlyFull" || unhealthy.is_empty() && engine.is_none()
+        it.reason != Reason::VolumeNearlyFull || unhealthy.is_empty() && engine.is_none()
     };
     let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
     let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
@@ -170,7 +172,7 @@ fn followed(
     // Or people would expect the edit in the window, for which an earlier one waits.
     let work = course
         .work
-        .filter(|it| !is_held || it.reason != WINDOW_CLOSED);
+        .filter(|it| !is_held || it.reason != Reason::WaitingForMaintenanceWindow);
     let told = Course { work, ..course };
     let ready_now = verdict::ready(is_running, &counts, &unhealthy, told, &available);
     let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
@@ -199,9 +201,11 @@ fn stopped(
 ) -> (DatabaseStatus, Vec<Verdict>) {
     let (stop, mut all) = (plan.activities.last(), plan.activities.iter());
     let told = all.find(|it| it.kind == ActivityKind::Stuck).or(stop);
-    let (reason, message) = told.map_or((STOPPED, ""), |it| (it.reason, &*it.message));
+    let (reason, message) = told.map_or((Reason::Stopped, ""), |it| (it.reason, &*it.message));
     let is = |kind| told.is_some_and(|it| it.kind == kind);
-    let available = if let Some(stop) = stop.filter(|it| [STOPPING, STOPPED].contains(&it.reason)) {
+    let available = if let Some(stop) =
+        stop.filter(|it| [Reason::Stopping, Reason::Stopped].contains(&it.reason))
+    {
         verdict("Available", false, stop.reason, "spec.stopped is set")
     } else {
         let leader = routes::leader(snapshot, wanted).map(|it| &*it.member);
@@ -302,14 +306,14 @@ fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Acti
         .map(|it| format!(": {}", it.message))
         .unwrap_or_default();
     let reason = if is_settled {
-        origin::LOADING
+        Reason::Loading
     } else {
-        "Restoring"
+        Reason::Restoring
     };
     let message = format!("no client is let in yet{how}");
-    let activity = match told.map(|it| &*it.reason) {
-        Some(origin::VERIFICATION_FAILED) => stuck(origin::VERIFICATION_FAILED, message),
-        None | Some("Restoring" | "Masking") => working(reason, message),
+    let activity = match told.map(Reason::of) {
+        Some(Reason::VerificationFailed) => stuck(Reason::VerificationFailed, message),
+        None | Some(Reason::Restoring | Reason::Masking) => working(reason, message),
         Some(_) => stuck(reason, message),
     };
     origin::is_closed(database, &wanted.manifest).then_some(activity)
@@ -317,7 +321,7 @@ fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Acti
 
 /// What goes on without a step of the plan.
 fn unplanned_work(is_new: bool, returning: Option<&str>) -> Option<Activity> {
-    let comes_back = |member| working(MEMBERS_RETURN, format!("{member} comes back"));
+    let comes_back = |member| working(Reason::MembersRecovering, format!("{member} comes back"));
     is_new.then(creating).or_else(|| returning.map(comes_back))
 }
 
@@ -355,7 +359,7 @@ fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
 /// Status while all members are stopped, for this reason.
 fn stopping(
     previous: DatabaseStatus,
-    reason: &'static str,
+    reason: Reason,
     plan: &Plan,
     generation: Option<i64>,
     now: Timestamp,
@@ -373,6 +377,7 @@ fn stopping(
     verdicts.extend(obstacle.map(|it| verdict("Degraded", true, it.reason, message.clone())));
     DatabaseStatus {
         observed_generation: generation,
+        spec_refused: false,
         summary: Some(truncate(&format!("{reason}: {message}"))),
         conditions: conditions(&previous.conditions, verdicts, generation, now),
         ..unobserved(previous)
@@ -406,7 +411,7 @@ pub(crate) fn conditions(
             Condition {
                 type_: verdict.kind.to_owned(),
                 status: status.to_owned(),
-                reason: verdict.reason,
+                reason: verdict.reason.to_string(),
                 message: truncate(&verdict.message),
                 observed_generation: generation,
                 last_transition_time: same.map_or_else(
@@ -437,7 +442,7 @@ fn unjudged(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condi
     let is_new = known.status != "Unknown";
     Condition {
         status: "Unknown".to_owned(),
-        reason: "NotObserved".to_owned(),
+        reason: Reason::NotObserved.to_string(),
         message: "members are not looked at now; Ready says why".to_owned(),
         observed_generation: generation,
         last_transition_time: if is_new {

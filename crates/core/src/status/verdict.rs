@@ -1,5 +1,6 @@
 //! What conditions say of a Database: each verdict with the reason that decides it.
 
+use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::link::LinkRole;
 use backlot_standard::request::MemberState;
@@ -12,7 +13,6 @@ use crate::cluster;
 use crate::conditions::Conditions;
 use crate::link_record::LinkRecord;
 use crate::plan::{Activity, Plan};
-use crate::reason::{REFUSED, WRITES_BLOCKED};
 use crate::snapshot::{Observed, Snapshot};
 use crate::validate::Refusal;
 use crate::wanted::Wanted;
@@ -21,20 +21,20 @@ use crate::wanted::Wanted;
 pub(crate) struct Verdict {
     pub(super) kind: &'static str,
     pub(super) is_true: bool,
-    pub(super) reason: String,
+    pub(super) reason: Reason,
     pub(super) message: String,
 }
 
 pub(crate) fn verdict(
     kind: &'static str,
     is_true: bool,
-    reason: impl Into<String>,
+    reason: Reason,
     message: impl Into<String>,
 ) -> Verdict {
     Verdict {
         kind,
         is_true,
-        reason: reason.into(),
+        reason,
         message: message.into(),
     }
 }
@@ -58,16 +58,14 @@ pub(super) fn engine(
 }
 
 /// Reasons of `Available=False` that are never intended.
-const OUTAGES: [&str; 4] = [
-    "NoMemberServes",
-    "NoQuorum",
-    "NoWritableLeader",
-    WRITES_BLOCKED,
+const OUTAGES: [Reason; 4] = [
+    Reason::NoServingMember,
+    Reason::NoQuorum,
+    Reason::NoWritableLeader,
+    Reason::WritesBlocked,
 ];
 /// How long an outage may last before it is a fault. A switchover takes less.
 const OUTAGE_GRACE: SignedDuration = SignedDuration::from_secs(10);
-const FENCED: &str = "Fenced";
-const MIRROR: &str = "Mirror";
 const NOBODY: &str = "no member reports that it takes writes";
 
 /// Why members cannot elect a leader, if too few of those who vote are reached.
@@ -92,19 +90,24 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
     let mut members = snapshot.agents.values().filter_map(Observed::known);
     if link.role() != LinkRole::Mirror {
         let message = format!("the link {name} lets no client write; kubectl get linkhalf");
-        verdict("Available", false, format!("{:?}", link.role()), message)
+        let reason = if link.role() == LinkRole::Seeding {
+            Reason::Seeding
+        } else {
+            Reason::Fenced
+        };
+        verdict("Available", false, reason, message)
     } else if members.any(cluster::is_ready) {
         verdict(
             "Available",
             true,
-            MIRROR,
+            Reason::Mirror,
             format!("it mirrors {peer}, and takes no writes"),
         )
     } else {
         verdict(
             "Available",
             false,
-            "NoMemberServes",
+            Reason::NoServingMember,
             "no member of the mirror is ready",
         )
     }
@@ -126,32 +129,32 @@ pub(super) fn available(
     let level = in_force.or(wanted.durability);
     let mut level = level.map_or_else(String::new, |level| format!("; durability {level:?}"));
     let mut activities = plan.activities.iter();
-    if let Some(few) = activities.find(|it| it.reason == "VotesMissing") {
+    if let Some(few) = activities.find(|it| it.reason == Reason::VotesMissing) {
         level = format!("{level}, of fewer than all: {}", few.message);
     }
     let health = |member: &str| agent(snapshot, member).and_then(|status| status.health.as_ref());
     if has_leader(wanted) {
         let Some(leader) = leader else {
             return match lost_majority(snapshot, plan) {
-                Some(message) => no("NoQuorum", message),
-                None => no("NoWritableLeader", NOBODY.to_owned()),
+                Some(message) => no(Reason::NoQuorum, message),
+                None => no(Reason::NoWritableLeader, NOBODY.to_owned()),
             };
         };
         // One that accepts writes may still wait for followers that are not there.
         return match health(leader) {
             Some(health) if health.cluster == ClusterHealth::NoQuorum => {
                 let why = cluster::verdict(health);
-                no("NoQuorum", format!("{leader} leads and says: {why}"))
+                no(Reason::NoQuorum, format!("{leader} leads and says: {why}"))
             }
             Some(health) if health.ready => {
                 let message = format!("{leader} takes writes{level}");
-                verdict("Available", true, "LeaderWritable", message)
+                verdict("Available", true, Reason::LeaderWritable, message)
             }
             health => {
                 let why = health.map(cluster::reasons).filter(|why| !why.is_empty());
                 let why = why.map_or_else(String::new, |why| format!(": {why}"));
                 let message = format!("{leader} leads, and cannot serve now{why}");
-                no("NoWritableLeader", message)
+                no(Reason::NoWritableLeader, message)
             }
         };
     }
@@ -171,9 +174,9 @@ pub(super) fn available(
     let mut members = bound.flat_map(|group| &group.members);
     if members.any(|member| member.state == MemberState::Joined && serves(member)) {
         let message = format!("members serve{level}");
-        verdict("Available", true, "MembersServe", message)
+        verdict("Available", true, Reason::MembersServing, message)
     } else {
-        no("NoMemberServes", NOBODY.to_owned())
+        no(Reason::NoServingMember, NOBODY.to_owned())
     }
 }
 
@@ -185,13 +188,13 @@ pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> 
     members.iter().find_map(|member| {
         let health = cluster::member_status(snapshot, member)?.health.as_ref()?;
         let mut reasons = health.reasons.iter();
-        let reason = reasons.find(|it| *it == WRITES_BLOCKED)?;
+        reasons.find(|it| **it == Reason::WritesBlocked)?;
         let message = format!(
             "{} rejects writes: {}",
             member.name,
             cluster::reasons(health)
         );
-        Some(verdict("Available", false, reason, message))
+        Some(verdict("Available", false, Reason::WritesBlocked, message))
     })
 }
 
@@ -213,12 +216,12 @@ impl Course<'_> {
         &'a self,
         unhealthy: &'a [String],
         available: &'a Verdict,
-    ) -> Option<(&'a str, &'a str)> {
+    ) -> Option<(Reason, &'a str)> {
         let told = |activity: &'a Activity| (activity.reason, activity.message.as_str());
-        let unhealthy = || Some(("MembersNotReady", unhealthy.first()?.as_str()));
-        let outage = (!available.is_true).then_some((&*available.reason, &*available.message));
+        let unhealthy = || Some((Reason::MembersNotReady, unhealthy.first()?.as_str()));
+        let outage = (!available.is_true).then_some((available.reason, &*available.message));
         // Behind a link's fence some engines serve nobody, and look ill.
-        let fence = outage.filter(|(reason, _)| *reason == FENCED);
+        let fence = outage.filter(|(reason, _)| *reason == Reason::Fenced);
         let stands = self.obstacle.map(told).or(fence).or_else(unhealthy);
         stands
             .or(self.work.map(told))
@@ -236,15 +239,15 @@ pub(super) fn ready(
     available: &Verdict,
 ) -> Verdict {
     if is_running && available.is_true {
-        return verdict("Ready", true, "Ready", counts);
+        return verdict("Ready", true, Reason::Ready, counts);
     }
     if is_running {
         let message = format!("{counts}; {}", available.message);
-        return verdict("Ready", false, WRITES_BLOCKED, message);
+        return verdict("Ready", false, Reason::WritesBlocked, message);
     }
     match course.why(unhealthy, available) {
         Some((reason, why)) => verdict("Ready", false, reason, format!("{counts}; {why}")),
-        None => verdict("Ready", false, "MembersNotReady", counts),
+        None => verdict("Ready", false, Reason::MembersNotReady, counts),
     }
 }
 
@@ -257,7 +260,12 @@ pub(super) fn progressing(course: Course<'_>) -> Verdict {
     match (work, obstacle.or(pause)) {
         (Some(work), _) => verdict("Progressing", true, work.reason, &work.message),
         (None, Some(other)) => verdict("Progressing", false, other.reason, &other.message),
-        (None, None) => verdict("Progressing", false, "Settled", "nothing is to be changed"),
+        (None, None) => verdict(
+            "Progressing",
+            false,
+            Reason::Settled,
+            "nothing is to be changed",
+        ),
     }
 }
 
@@ -267,7 +275,7 @@ pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> O
     let Verdict {
         reason, message, ..
     } = available;
-    if !OUTAGES.contains(&reason.as_str()) || !plan.groups.iter().all(is_established) {
+    if !OUTAGES.contains(reason) || !plan.groups.iter().all(is_established) {
         return None;
     }
     let previous = snapshot.database.find_condition("Available");
@@ -275,7 +283,7 @@ pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> O
         it.status == "False"
             && snapshot.now.duration_since(it.last_transition_time.0) >= OUTAGE_GRACE
     });
-    Some(verdict("Degraded", has_lasted, reason, message))
+    Some(verdict("Degraded", has_lasted, *reason, message))
 }
 
 /// Whether any member of the group has finished joining.
@@ -297,14 +305,18 @@ pub(super) fn degraded(
 ) -> Verdict {
     match (obstacle, unhealthy.is_empty(), engine) {
         (Some(obstacle), _, _) => verdict("Degraded", true, obstacle.reason, &obstacle.message),
-        (None, false, _) => verdict("Degraded", true, "MembersNotReady", unhealthy.join("; ")),
-        (None, true, Some(engine)) => verdict("Degraded", true, "EngineDegraded", engine),
+        (None, false, _) => verdict(
+            "Degraded",
+            true,
+            Reason::MembersNotReady,
+            unhealthy.join("; "),
+        ),
+        (None, true, Some(engine)) => verdict("Degraded", true, Reason::EngineDegraded, engine),
         (None, true, None) if is_complete => {
-            verdict("Degraded", false, "AllWell", "all members are well")
+            verdict("Degraded", false, Reason::Healthy, "all members are well")
         }
-        (None, true, None) => {
-            outage.unwrap_or_else(|| verdict("Degraded", false, "AllWell", "nothing is wrong"))
-        }
+        (None, true, None) => outage
+            .unwrap_or_else(|| verdict("Degraded", false, Reason::Healthy, "nothing is wrong")),
     }
 }
 
@@ -315,9 +327,9 @@ pub(super) fn summary(
     available: &Verdict,
 ) -> String {
     match course.why(unhealthy, available) {
-        Some(("MembersNotReady", why)) => format!("Degraded: {why}"),
+        Some((Reason::MembersNotReady, why)) => format!("Degraded: {why}"),
         Some((reason, why)) => format!("{reason}: {why}"),
-        None if ready.is_true && available.reason == MIRROR => {
+        None if ready.is_true && available.reason == Reason::Mirror => {
             format!("Ready: {}", available.message)
         }
         None if ready.is_true => "Ready".to_owned(),
@@ -325,21 +337,25 @@ pub(super) fn summary(
     }
 }
 
+/// Whether the spec has an error. Waiting for the inspection of an image is not one.
+pub(super) fn is_spec_refused(refusals: &[Refusal]) -> bool {
+    refusals
+        .iter()
+        .any(|refusal| refusal.reason != Reason::ImageNotInspected)
+}
+
 /// Puts a refused spec into the verdicts; answers the summary. What members do all the same is
 /// still told.
 pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
     let reason = refusals
         .first()
-        .map_or("SpecRefused", |refusal| refusal.reason);
+        .map_or(Reason::SpecRefused, |refusal| refusal.reason);
     let message = refusals
         .iter()
         .map(|refusal| refusal.message.as_str())
         .collect::<Vec<_>>()
         .join("; ");
-    // An image that is being inspected is no fault of anybody.
-    let is_waiting = refusals
-        .iter()
-        .all(|refusal| refusal.reason == "ImageNotInspected");
+    let is_waiting = !is_spec_refused(refusals);
     let is_at_work = verdicts
         .iter()
         .any(|known| known.kind == "Progressing" && known.is_true);
@@ -364,5 +380,8 @@ pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> Stri
     }
     let degraded = fault.unwrap_or_else(|| verdict("Degraded", !is_waiting, reason, &message));
     verdicts.insert(2, degraded);
-    format!("{}: {message}", if is_waiting { "Waits" } else { REFUSED })
+    format!(
+        "{}: {message}",
+        if is_waiting { "Waits" } else { "Refused" }
+    )
 }

@@ -1,6 +1,7 @@
 //! The condition `UpToDate`: whether members run what the class recommends.
 
 use backlot_api::DatabaseClass;
+use backlot_api::Reason;
 use backlot_api::database_class::ClassVersion;
 use backlot_standard::changes::line;
 
@@ -24,34 +25,40 @@ pub(super) fn up_to_date(snapshot: &Snapshot, wanted: &Wanted, plan: &Plan) -> O
         goal.and_then(|goal| first_step(class, wanted, &later[place.map_or(goal, |_| 0)..=goal]));
     let (name, namespace) = (&wanted.name, &wanted.namespace);
     let command = way.map(|to| format!(r#"kubectl patch db {name} -n {namespace} --type merge -p '{{"spec":{{"version":"{to}"}}}}'"#));
-    let no = |reason: &str, message: String| verdict("UpToDate", false, reason, message);
+    let no = |reason: Reason, message: String| verdict("UpToDate", false, reason, message);
     let is_behind = plan.groups.iter().any(|group| {
         group.upgrade.is_some() || group.revisions.iter().any(|it| it.image != wanted.image)
     });
     let is_kept = matches!(&snapshot.image, ImageFacts::Usable(it) if it.class_version == *own && it.pinned != wanted.image);
     Some(match command {
         _ if is_behind => no(
-            "Upgrading",
+            Reason::Upgrading,
             format!("the change to {} has not ended", wanted.manifest.version),
         ),
-        Some(command) if is_deprecated => {
-            no("Deprecated", format!("{own} is deprecated: {command}"))
-        }
+        Some(command) if is_deprecated => no(
+            Reason::Deprecated,
+            format!("{own} is deprecated: {command}"),
+        ),
         None if is_deprecated => no(
-            "Deprecated",
+            Reason::Deprecated,
             format!("{own} is deprecated, and the class has no later one"),
         ),
         Some(command) => no(
-            "NewerVersion",
+            Reason::NewerVersion,
             format!("the class's default is newer: {command}"),
         ),
         None if is_kept => no(
-            "NewerVersion",
+            Reason::NewerVersion,
             format!(
                 "the class has another image for {own}, which is not taken up: see Progressing"
             ),
         ),
-        None => verdict("UpToDate", true, "UpToDate", format!("members run {own}")),
+        None => verdict(
+            "UpToDate",
+            true,
+            Reason::UpToDate,
+            format!("members run {own}"),
+        ),
     })
 }
 

@@ -4,6 +4,7 @@
 //! engine wrote. Invariant: an unreachable store delays the pods' deletion by at most [`TIMEOUT`].
 
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_api::protection::StopStatus;
 use backlot_standard::manifest::Manifest;
 use jiff::{SignedDuration, Timestamp};
@@ -15,7 +16,6 @@ use crate::snapshot::Snapshot;
 
 pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
-pub(crate) const NOT_ARCHIVED: &str = "FinalLogNotArchived";
 pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the \
     members stopped before their log was archived, or before a required backup. If the volumes still exist, \
     check the store and start the Database";
@@ -71,7 +71,7 @@ pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mu
 
 fn not_archived_event() -> Event {
     Event {
-        reason: NOT_ARCHIVED,
+        reason: Reason::FinalLogNotArchived,
         message: NOT_ARCHIVED_MESSAGE.to_owned(),
     }
 }

@@ -6,6 +6,7 @@
 pub(crate) mod final_archive;
 
 use backlot_api::Database;
+use backlot_api::Reason;
 use backlot_api::database::GroupStatus;
 use backlot_api::labels::COMPONENT;
 use backlot_standard::manifest::{DurabilityLevel, Manifest};
@@ -21,19 +22,16 @@ use crate::snapshot::{Snapshot, belongs_to, label};
 use crate::wanted::Wanted;
 use crate::{pods, routes};
 
-pub(crate) const STOPPING: &str = "Stopping";
-pub(crate) const STOPPED: &str = "Stopped";
-
-fn said(database: &Database) -> Option<&str> {
+fn said(database: &Database) -> Option<Reason> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     conditions
         .find(|it| it.type_ == "Available")
-        .map(|it| &*it.reason)
+        .map(Reason::of)
 }
 
 /// Whether it has stopped, and is to stay so.
 pub fn is_stopped(database: &Database) -> bool {
-    database.spec.stopped && said(database) == Some(STOPPED)
+    database.spec.stopped && said(database) == Some(Reason::Stopped)
 }
 
 /// Deletes the pods that are next; answers how it stands.
@@ -45,7 +43,10 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
         .filter(|pod| belongs_to(*pod, &wanted.cluster_uid));
     let rank = |pod: &Pod| depth(&wanted.manifest, label(pod, COMPONENT).unwrap_or_default());
     let Some(next) = own.clone().map(|pod| rank(pod)).max() else {
-        return paused(STOPPED, "no member runs; volumes and credentials stay");
+        return paused(
+            Reason::Stopped,
+            "no member runs; volumes and credentials stay",
+        );
     };
     let mut claims = objects
         .claims
@@ -54,7 +55,7 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
     if let Some(claim) = claims.find(|it| it.metadata.deletion_timestamp.is_some()) {
         let claim = claim.name_any();
         return stuck(
-            "VolumeTerminating",
+            Reason::VolumeTerminating,
             format!(
                 "nobody stops: claim {claim} was deleted and would go with its pod. Save its data, then delete the pod"
             ),
@@ -64,7 +65,7 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
     if final_archive::applies(&snapshot.database, &wanted.manifest)
         && final_archive::is_pending(snapshot, requested_at, plan)
     {
-        return working(STOPPING, final_archive::WAITING.to_owned());
+        return working(Reason::Stopping, final_archive::WAITING.to_owned());
     }
     let mut due: Vec<&Pod> = own
         .clone()
@@ -86,7 +87,7 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
     let overdue = own.clone().find_map(|pod| pods::overdue(pod, snapshot.now));
     overdue.unwrap_or_else(|| {
         working(
-            STOPPING,
+            Reason::Stopping,
             counted(own.count(), "member is left", "members are left"),
         )
     })
@@ -123,7 +124,10 @@ fn depth(manifest: &Manifest, component: &str) -> usize {
 
 /// After a stop members have the time to come up that they have after a join.
 pub(crate) fn start(snapshot: &Snapshot, next: &mut [GroupStatus]) {
-    if !matches!(said(&snapshot.database), Some(STOPPING | STOPPED)) {
+    if !matches!(
+        said(&snapshot.database),
+        Some(Reason::Stopping | Reason::Stopped)
+    ) {
         return;
     }
     for group in next {

@@ -3,6 +3,7 @@
 //! Invariant: an edit is accepted whole or not at all, and in the same write of status as the revision that it causes.
 
 use backlot_api::DatabaseSpec;
+use backlot_api::Reason;
 use backlot_api::database::{Approval, ChangePolicy, DeletionPolicy, HeldPlan};
 use backlot_standard::changes::{Forbidden, line};
 use serde_json::json;
@@ -73,7 +74,7 @@ pub(super) fn judge(
     {
         let what = step.why.first().cloned().unwrap_or_default();
         return Err(refuse(
-            "MoveRefused",
+            Reason::MoveRefused,
             format!("spec.storage: {what} refused: {why}. Set it back"),
         ));
     }
@@ -100,7 +101,7 @@ pub(super) fn judge(
         let message = format!(
             "spec.version: {engine} adds, removes and moves no member during an upgrade, as {member} would be. Make one edit after the other"
         );
-        return Err(refuse("UpgradeForbids", message));
+        return Err(refuse(Reason::BlockedByUpgrade, message));
     }
     // An older file that lacks the policy does not get its other edits through by that.
     if preview.is_grave

@@ -1,5 +1,6 @@
 //! `spec.exposure`: what the installation allows, what the engine's clients can use, and that nobody is let in by oversight.
 
+use backlot_api::Reason;
 use backlot_api::database::{Exposure, ExposureType, TlsMode};
 use backlot_api::labels::EXPOSED;
 use backlot_standard::binding::Told;
@@ -123,7 +124,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         all.push(format!("spec.exposure: passwords and data would leave Kubernetes in clear text. Set spec.tls.mode to {or}Disabled if that is meant"));
     }
     all.into_iter()
-        .map(|it| refuse("ExposureRefused", it))
+        .map(|it| refuse(Reason::InvalidExposure, it))
         .collect()
 }
 

@@ -1,6 +1,8 @@
 //! Components of one engine's cluster: which of them founds it, and that this is settled once (SPEC
 //! §9.11).
 
+use backlot_api::Reason;
+
 use super::draft::Draft;
 use crate::reason::{Refusal, refuse};
 use crate::wanted::root;
@@ -27,7 +29,7 @@ pub(super) fn stays(draft: &Draft<'_>) -> Vec<Refusal> {
     let part = draft.parts.iter().find(|part| part.component.name == name);
     let members = part.map_or(0, |part| part.members.value);
     vec![refuse(
-        "MembersRefused",
+        Reason::InvalidMemberCount,
         format!(
             "spec.components.{name}.members: {members} refused: whether a cluster has {name} is \
              settled when it is created. Use {instead}"

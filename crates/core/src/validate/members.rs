@@ -1,5 +1,6 @@
 //! Rules of names, components, numbers of members, and what a write survives.
 
+use backlot_api::Reason;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
 use backlot_standard::verb::Verb;
 use kube::ResourceExt;
@@ -14,7 +15,7 @@ pub(super) fn name_fits(draft: &Draft<'_>) -> Vec<Refusal> {
     let is_too_long = length > names::LONGEST_DATABASE_NAME;
     let refusal = || {
         refuse(
-            "NameTooLong",
+            Reason::NameTooLong,
             format!(
                 "metadata.name: {length} characters; at most 32 are allowed. Create it under a \
                  shorter name"
@@ -36,7 +37,7 @@ pub(super) fn components_are_known(draft: &Draft<'_>) -> Vec<Refusal> {
         .filter(|component| !known.contains(&component.as_str()))
         .map(|component| {
             refuse(
-                "UnknownComponent",
+                Reason::ComponentNotFound,
                 format!(
                     "spec.components.{component}: {} has no such component; it has {}",
                     manifest.engine,
@@ -82,7 +83,7 @@ fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
     } else {
         return None;
     };
-    Some(refuse("MembersRefused", message))
+    Some(refuse(Reason::InvalidMemberCount, message))
 }
 
 /// Refuses a lease for an engine whose leader the agents do not elect.
@@ -97,7 +98,7 @@ pub(super) fn lease_applies(draft: &Draft<'_>) -> Vec<Refusal> {
         "spec.failover.leaseSeconds: {} does not use Backlot's leader election. Remove the field",
         manifest.engine
     );
-    vec![refuse("LeaseRefused", message)]
+    vec![refuse(Reason::InvalidLease, message)]
 }
 
 pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
@@ -115,7 +116,7 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
             known.join(", ")
         };
         refusals.push(refuse(
-            "DurabilityRefused",
+            Reason::InvalidDurability,
             format!(
                 "spec.durability: {level:?} refused: {} offers {known}",
                 manifest.engine
@@ -126,7 +127,7 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         && let Some(small) = voters_in_twos(draft)
     {
         refusals.push(refuse(
-            "DurabilityRefused",
+            Reason::InvalidDurability,
             format!(
                 "spec.durability: Quorum refused with 2 members of {}: the loss of either would \
                  stop writes. Use 3 members, or Async",

@@ -147,11 +147,12 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
     }
     if let Some(before) = before.as_ref().filter(|_| snapshot.agents.is_empty()) {
         let applied: Vec<_> = before.components.iter().map(|it| &it.config).collect();
-        wanted.kept.extend(settings::keep_as_applied(
-            &wanted.manifest,
-            &applied,
-            &mut wanted.components,
-        ));
+        for (key, activity) in
+            settings::keep_as_applied(&wanted.manifest, &applied, &mut wanted.components)
+        {
+            wanted.unapplied_settings.push(key);
+            wanted.kept.push(activity);
+        }
     }
     admission::judge(snapshot, before.as_ref(), &wanted).map_err(|refusal| vec![refusal])
 }
@@ -220,7 +221,10 @@ impl Draft<'_> {
             .iter()
             .map(|part| settings::component(&self, part))
             .collect();
-        let kept = settings::keep_what_cannot_be_lowered(&self, &mut components);
+        let (unapplied_settings, kept) =
+            settings::keep_what_cannot_be_lowered(&self, &mut components)
+                .into_iter()
+                .unzip();
         // Others join afterwards: no follower lags behind the mask, and no failover loses a part of it.
         let mut declared = self.image.manifest.components.iter();
         let has_followers = declared.any(|it| it.leader == Leadership::One)
@@ -277,6 +281,7 @@ impl Draft<'_> {
                 .and_then(|it| it.restart_ordered.clone()),
             adopted: self.identity.adopted,
             kept,
+            unapplied_settings,
         }
     }
 }

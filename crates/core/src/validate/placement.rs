@@ -1,5 +1,6 @@
 //! Rules of `spec.placement` and `spec.inheritedMetadata`.
 
+use backlot_api::Reason;
 use k8s_openapi::api::core::v1::Toleration;
 
 use super::draft::Draft;
@@ -48,7 +49,7 @@ pub(super) fn is_made_of_labels(draft: &Draft<'_>) -> Vec<Refusal> {
         .filter(|(_, name, value)| !is_label_name(name) || !is_label(value));
     let refusal = |(field, name, value): (String, &str, &str)| {
         refuse(
-            "PlacementRefused",
+            Reason::InvalidPlacement,
             format!(
                 "spec.placement.{field}: `{name}: {value}` refused: no node can have such a label or \
                  taint. They are made of letters, digits, -, _ and ."
@@ -72,7 +73,7 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
             CONTROL_PLANE.into_iter().find(|taint| *taint == key)?
         };
         Some(refuse(
-            "PlacementRefused",
+            Reason::InvalidPlacement,
             format!(
                 "spec.placement.tolerations[{index}]: {what} refused: members would run on control-plane \
                  nodes. Name the taints of the nodes that are meant for databases, or ask an administrator \
@@ -142,7 +143,7 @@ pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     let mut refusals = vec![];
     let refusal = |field: &str, key: &str, why: &str| {
         refuse(
-            "MetadataRefused",
+            Reason::InvalidMetadata,
             format!("spec.inheritedMetadata.{field}: `{key}` refused: {why}"),
         )
     };
@@ -171,7 +172,7 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
     let placement = &draft.spec.placement;
     let refusal = |field: &str, what: &str, why: &str| {
         refuse(
-            "PlacementRefused",
+            Reason::InvalidPlacement,
             format!("spec.placement.{field}: `{what}` refused: {why}"),
         )
     };

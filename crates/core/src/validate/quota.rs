@@ -2,6 +2,7 @@
 //!
 //! Invariant: only asking for more is refused. A quota that is lowered takes nothing away and blocks no other edit.
 
+use backlot_api::Reason;
 use backlot_api::database_quota::Footprint;
 use backlot_api::{DatabaseQuota, Scalar};
 use kube::ResourceExt as _;
@@ -9,7 +10,7 @@ use kube::ResourceExt as _;
 use super::draft::{Draft, Part};
 use super::sizes;
 use crate::quantity::{self, show_bytes};
-use crate::reason::{QUOTA_EXCEEDED, Refusal, refuse};
+use crate::reason::{Refusal, refuse};
 
 pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
     let grown = sizes::growth(draft.spec).map_or(0, |growth| growth.max);
@@ -47,7 +48,7 @@ pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
     let quotas = draft.snapshot.objects.quotas.iter();
     quotas
         .flat_map(|it| judge(it))
-        .map(|why| refuse(QUOTA_EXCEEDED, why))
+        .map(|why| refuse(Reason::QuotaExceeded, why))
         .collect()
 }
 

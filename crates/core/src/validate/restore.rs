@@ -1,5 +1,6 @@
 //! A Database that is to begin with a backup must be able to.
 
+use backlot_api::Reason;
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
 use kube::ResourceExt as _;
@@ -50,7 +51,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     } else {
         return vec![];
     };
-    vec![refuse("RestoreRefused", problem)]
+    vec![refuse(Reason::RestoreRefused, problem)]
 }
 
 fn restores_positions(manifest: &Manifest) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_standard::config::{self, Apply, RoleOrder, Setting, SettingError};
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::result::Role;
@@ -10,7 +11,7 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use super::draft::{Draft, Part};
 use super::sizes;
 use crate::class;
-use crate::reason::{Activity, Refusal, SETTING_KEPT, paused, refuse};
+use crate::reason::{Activity, Refusal, paused, refuse};
 use crate::snapshot::Observed;
 use crate::wanted::WantedComponent;
 
@@ -38,7 +39,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
             .config
             .get(key)
             .map_or(key, |given| given.field.as_str());
-        refuse("SettingRefused", format!("{field}: {error}{more}"))
+        refuse(Reason::InvalidSetting, format!("{field}: {error}{more}"))
     };
     let check = |part: &Part<'_>| -> Vec<Refusal> {
         let errors = config::check_all(&draft.image.manifest.config, &values(part));
@@ -82,7 +83,7 @@ pub(super) fn immutable_ones_are(
             if !setting.is_same(was.map(String::as_str), Some(&is.value)) {
                 let (field, is, was) = (&is.field, &is.value, show(setting, was));
                 refusals.push(refuse(
-                    "SettingImmutable",
+                    Reason::SettingImmutable,
                     format!(
                         "{field}: `{is}` refused: it cannot change after the cluster was founded with \
                          {was}. Set it back"
@@ -112,7 +113,7 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
 pub(super) fn keep_what_cannot_be_lowered(
     draft: &Draft<'_>,
     components: &mut [WantedComponent],
-) -> Vec<Activity> {
+) -> Vec<(String, Activity)> {
     let statuses = draft.snapshot.agents.values().filter_map(Observed::known);
     let running = statuses.filter(|status| status.engine.phase == EnginePhase::Running);
     let running: Vec<_> = running.collect();
@@ -132,7 +133,7 @@ pub(super) fn keep_as_applied(
     manifest: &Manifest,
     applied: &[&BTreeMap<String, String>],
     components: &mut [WantedComponent],
-) -> Vec<Activity> {
+) -> Vec<(String, Activity)> {
     let mut kept = vec![];
     if manifest.elections != Elections::Agent {
         return kept;
@@ -148,13 +149,13 @@ pub(super) fn keep_as_applied(
                     continue;
                 }
                 let (is, to) = (show(setting, before), show(setting, wanted.config.get(key)));
-                kept.push(paused(
-                    SETTING_KEPT,
+                kept.push((key.clone(), paused(
+                    Reason::SettingNotLowered,
                     format!(
                         "{key} stays {is}, not {to}: followers of this engine refuse less than their \
                          leader had, and this operator cannot lower it yet"
                     ),
-                ));
+)));
                 match before {
                     Some(value) => wanted.config.insert(key.clone(), value.clone()),
                     None => wanted.config.remove(key),

@@ -1,6 +1,7 @@
 //! Rules of CPU, memory and storage.
 
 use backlot_api::DatabaseSpec;
+use backlot_api::Reason;
 
 use super::draft::{self, Draft, Given, Quantity};
 use crate::quantity::{self, show_bytes};
@@ -22,7 +23,7 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
         .map(|given| {
             let (field, text) = (&given.field, given.value.text());
             let message = format!("{field}: `{text}` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi");
-            refuse("QuantityRefused", message)
+            refuse(Reason::InvalidQuantity, message)
         });
     let is_tiny = |given: &&Given<Quantity>| {
         given
@@ -35,7 +36,7 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
         let (field, text) = (&given.field, given.value.text());
         let message =
             format!("{field}: `{text}` is too small for a volume; use at least 1Mi, e.g. 1Gi");
-        refuse("QuantityRefused", message)
+        refuse(Reason::InvalidQuantity, message)
     });
     let slow = draft.parts.iter().map(|part| &part.cpu).filter(|given| {
         let millis = given.value.typed.as_ref().and(given.value.read);
@@ -45,7 +46,7 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
         let (field, text) = (&given.field, given.value.text());
         let message =
             format!("{field}: `{text}` is too little for an engine; use at least 50m, e.g. 500m");
-        refuse("QuantityRefused", message)
+        refuse(Reason::InvalidQuantity, message)
     });
     unread.chain(tiny).chain(slow).collect()
 }
@@ -68,7 +69,7 @@ pub(super) fn cpu_request_is_in_range(draft: &Draft<'_>) -> Vec<Refusal> {
             _ => return None,
         };
         Some(refuse(
-            "QuantityRefused",
+            Reason::InvalidQuantity,
             format!("{field}: `{text}` {problem}"),
         ))
     };
@@ -85,7 +86,7 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
         let (engine, name) = (&draft.image.manifest.engine, &part.component.name);
         let least = show_bytes(part.component.minimum_memory_bytes);
         refuse(
-            "MemoryTooSmall",
+            Reason::MemoryTooSmall,
             format!(
                 "{field}: {text} refused: {engine} needs at least {least} per member of {name}"
             ),
@@ -131,7 +132,7 @@ pub(super) fn growth_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         None => ": step and max are sizes of at least 1Mi, e.g. 10Gi".to_owned(),
     };
     vec![refuse(
-        "QuantityRefused",
+        Reason::InvalidQuantity,
         format!("spec.storage.autoGrow{why}"),
     )]
 }

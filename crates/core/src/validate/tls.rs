@@ -1,5 +1,6 @@
 //! `spec.tls` and `spec.rotation`: what it comes to when it is silent, and what the image can do.
 
+use backlot_api::Reason;
 use backlot_api::database::{Tls, TlsMode};
 use backlot_standard::tls::Stage;
 use jiff::SignedDuration;
@@ -43,7 +44,7 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         format!("issuerRef: this image of {image} is safe only with an authority of its own. Leave the field out")
     });
     let all = why.or(unsafe_issuer).into_iter().chain(times(tls).err());
-    all.map(|why| refuse("TlsRefused", format!("spec.tls.{why}")))
+    all.map(|why| refuse(Reason::InvalidTls, format!("spec.tls.{why}")))
         .collect()
 }
 
@@ -58,7 +59,7 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         .err()
         .into_iter()
         .chain(unfinished);
-    why.map(|why| refuse("RotationRefused", format!("spec.{why}")))
+    why.map(|why| refuse(Reason::InvalidRotation, format!("spec.{why}")))
         .collect()
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::Reason;
 use backlot_api::database::UpgradeRecord;
 use backlot_standard::changes::{PointOfNoReturn, line, numbers};
 use backlot_standard::manifest::{Component, Manifest};
@@ -54,13 +55,13 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
         (ImageFacts::Refused { .. }, Some(running)) if !asks_for_another(snapshot, running) => {
             return Ok((running, None));
         }
-        (ImageFacts::Refused { reason, message }, _) => return Err(refuse(reason, message)),
+        (ImageFacts::Refused { reason, message }, _) => return Err(refuse(*reason, message)),
     };
     let Some(running) = running else {
         // Data may not go to any other image before it is known which one it comes from.
         return match recorded(snapshot) {
             Some(image) => Err(refuse(
-                "ImageNotInspected",
+                Reason::ImageNotInspected,
                 format!("image {image}, which wrote the data, is being inspected again"),
             )),
             None => Ok((target, None)),
@@ -73,14 +74,14 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
     if asks_for_another(snapshot, running) || running.pinned == target.pinned {
         let version = &running.class_version;
         return Err(refuse(
-            "UpgradeNotSupported",
+            Reason::UpgradeUnsupported,
             format!(
                 "spec.version: {from} → {to} refused: {why}. Set spec.version back to {version}"
             ),
         ));
     }
     let message = format!("the class names {to} now, members stay on {from}: {why}");
-    Ok((running, Some(paused("UpgradeNotSupported", message))))
+    Ok((running, Some(paused(Reason::UpgradeUnsupported, message))))
 }
 
 /// Whether the user names another version than the one that runs.

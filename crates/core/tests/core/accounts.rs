@@ -189,7 +189,7 @@ fn the_old_password_holds_for_the_overlap_and_there_are_never_three() {
     let second = scene.login("web-shop");
     assert!(first.0 != second.0 && first.1 != second.1 && scene.works(&first));
     scene.apply("web-shop", &json!({"rotation": {"requestId": "2"}}));
-    assert!(scene.ready("web-shop").starts_with("False RotationWaits") && scene.works(&first));
+    assert!(scene.ready("web-shop").starts_with("False RotationPending") && scene.works(&first));
     scene.world.now += SignedDuration::from_hours(24);
     scene.settle();
     assert!(!scene.works(&first) && scene.works(&second) && scene.login("web-shop") != second);
@@ -357,7 +357,7 @@ fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like
     scene.lent.clear();
     scene.world.now += SignedDuration::from_hours(24);
     scene.settle();
-    assert!(scene.ready("shop").starts_with("False PasswordRefused"));
+    assert!(scene.ready("shop").starts_with("False InvalidPassword"));
     assert!(scene.login("shop").1 == second && !scene.works(&old));
     scene.apply("shop", &json!({"rotation": {"every": "30d"}}));
     assert!(scene.ready("shop").contains("it takes only overlap"));

@@ -90,9 +90,9 @@ fn a_switchover_is_recorded_before_anybody_is_asked_and_is_done_once() {
 #[test]
 fn a_switchover_that_cannot_be_says_why() {
     let cases = [
-        (Shape::Agent, json!({}), "NotSupported"),
-        (Shape::Leaderless, json!({}), "NotSupported"),
-        (Shape::Elected, json!({"to": "orders-7"}), "NoSuchMember"),
+        (Shape::Agent, json!({}), "Unsupported"),
+        (Shape::Leaderless, json!({}), "Unsupported"),
+        (Shape::Elected, json!({"to": "orders-7"}), "MemberNotFound"),
     ];
     for (shape, to, reason) in cases {
         let world = World::ready(shape, json!({"members": 3}));
@@ -110,7 +110,7 @@ fn a_switchover_that_waits_for_too_long_is_given_up() {
     let mut act = operation(&json!({"switchover": {"to": "orders-1"}}));
     act.metadata.creation_timestamp = Some(from(json!(world.snapshot().now)));
     step(&world, &mut act);
-    let waits = "False MemberUnhealthy: orders-1 must be healthy first";
+    let waits = "False MembersNotReady: orders-1 must be healthy first";
     assert_eq!(says(&act, "Complete"), waits);
     world.wait(2);
     step(&world, &mut act);
@@ -123,7 +123,7 @@ fn a_majority_is_given_up_only_when_its_loss_is_proven() {
     let mut world = World::ready(Shape::Elected, json!({"members": 3}));
     let mut act = operation(&accepted);
     step(&world, &mut act);
-    assert!(says(&act, "Failed").starts_with("True NothingLost"));
+    assert!(says(&act, "Failed").starts_with("True RecoveryNotNeeded"));
     for lost in ["orders-0", "orders-1"] {
         world.unschedulable.insert(lost.into());
         world.remove_pod(lost);
@@ -179,7 +179,7 @@ fn a_forced_recovery_is_refused_outside_the_outage_that_it_names() {
     foreign.spec.recover_quorum.as_mut().unwrap().cluster_uid = Some("other".into());
     stale.spec.recover_quorum.as_mut().unwrap().epoch = Some(0);
     for (mut act, reason) in [
-        (foreign, "OtherCluster"),
+        (foreign, "ClusterUidMismatch"),
         (stale, "StaleEpoch"),
         (early, "Stopped"),
     ] {
@@ -208,8 +208,8 @@ fn a_forced_recovery_lets_a_running_majority_elect_first() {
 fn a_member_is_forced_to_lead_only_while_there_is_no_leader() {
     let mut world = World::ready(Shape::Elected, json!({"members": 3}));
     for (member, refusal) in [
-        ("orders-2", "True NothingLost"),
-        ("orders-9", "True NoSuchMember"),
+        ("orders-2", "True RecoveryNotNeeded"),
+        ("orders-9", "True MemberNotFound"),
     ] {
         let mut act = force(&world, member);
         assert_eq!(step(&world, &mut act).requests, []);

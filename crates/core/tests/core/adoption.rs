@@ -117,7 +117,7 @@ fn a_founding_record_that_cannot_be_read_is_not_taken_for_none() {
     assert!(
         refusals.len() == 1
             && refusals[0]
-                .starts_with("FoundingRecordUnreadable: Secret orders-cluster: annotation"),
+                .starts_with("BootstrapRecordUnreadable: Secret orders-cluster: annotation"),
         "{refusals:?}"
     );
     assert!(
@@ -184,7 +184,7 @@ fn volumes_without_their_secret_are_not_touched() {
     assert_eq!(
         world.refusals(),
         [
-            "VolumesOfAnotherCluster: claim orders-0 holds data of another cluster, and its \
+            "VolumeIdentityMismatch: claim orders-0 holds data of another cluster, and its \
              Secret orders-cluster is missing or belongs to a different database. To keep the data, run \
              kubectl backlot adopt orders; otherwise delete the claim"
         ]
@@ -198,7 +198,7 @@ fn another_class_does_not_get_the_volumes() {
     assert_eq!(
         world.refusals(),
         [
-            "RetainedDataOfAnotherClass: volumes and Secret orders-cluster of an earlier Database \
+            "RetainedClassMismatch: volumes and Secret orders-cluster of an earlier Database \
              orders of class acme are still here, not other. Choose another name, or delete the \
              Secret and the claims orders-*"
         ]
@@ -217,7 +217,7 @@ fn a_secret_that_names_no_cluster_or_another_one_is_not_used() {
         .insert(labels::CLUSTER_UID.into(), "other".into());
     assert!(
         world.refusals()[0]
-            .starts_with("SecretOfAnotherCluster: Secret orders-cluster does not belong")
+            .starts_with("SecretIdentityMismatch: Secret orders-cluster does not belong")
     );
     let secret = world.objects.secret.as_mut().unwrap();
     secret
@@ -229,7 +229,7 @@ fn a_secret_that_names_no_cluster_or_another_one_is_not_used() {
     world.database.status = None;
     assert!(
         world.refusals()[0]
-            .starts_with("SecretOfAnotherCluster: Secret orders-cluster has no label")
+            .starts_with("SecretIdentityMismatch: Secret orders-cluster has no label")
     );
 }
 
@@ -268,7 +268,7 @@ fn without_a_record_nothing_is_founded_before_every_earlier_volume_was_looked_in
     world.silent = [("orders-0".into(), 20), ("orders-1".into(), 20)].into();
     (0..10).for_each(|_| drop(world.step()));
     assert!(
-        world.condition("Ready").contains("WaitsForMembers"),
+        world.condition("Ready").contains("WaitingForMembers"),
         "{}",
         world.condition("Ready")
     );

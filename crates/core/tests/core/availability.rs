@@ -22,7 +22,7 @@ fn who_runs_and_takes_no_writes_is_not_available() {
     };
     let nobody = "no member reports that it takes writes";
     let no_leader = format!("False NoWritableLeader: {nobody}");
-    let none_serves = format!("False NoMemberServes: {nobody}");
+    let none_serves = format!("False NoServingMember: {nobody}");
     let refuses = "False NoWritableLeader: orders-0 leads, and cannot serve now: TooFewCopies";
     let waits = "False NoQuorum: orders-0 leads and says: the cluster has no quorum";
     for (shape, answer, wanted) in [

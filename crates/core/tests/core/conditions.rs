@@ -1,5 +1,6 @@
 //! Status: honest, stable, and small.
 
+use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
 use backlot_core::plan::{Activity, ActivityKind, Plan};
 use backlot_core::snapshot::{Observed, Snapshot};
@@ -84,10 +85,10 @@ fn a_ready_database_says_so_in_every_field() {
         );
         assert_eq!(
             world.condition("Degraded"),
-            "False AllWell: all members are well"
+            "False Healthy: all members are well"
         );
         let available = match shape {
-            Shape::Leaderless | Shape::Parts => "True MembersServe: members serve",
+            Shape::Leaderless | Shape::Parts => "True MembersServing: members serve",
             Shape::Quorum | Shape::Agent | Shape::Elected | Shape::Together => {
                 "True LeaderWritable: orders-0 takes writes; durability Quorum"
             }
@@ -121,7 +122,7 @@ fn a_volume_that_fills_up_is_told_before_it_is_full() {
         )
     };
     let ready = "True Ready: 3 of 3 members are ready".to_owned();
-    let well = "False AllWell: all members are well".to_owned();
+    let well = "False Healthy: all members are well".to_owned();
     assert_eq!(
         fill(80),
         [ready.clone(), format!("False {}", told(80)), well]
@@ -199,7 +200,7 @@ fn available_is_what_members_say_themselves() {
     world.pass(crate::world::Fault::default());
     assert_eq!(
         world.condition("Available"),
-        "True MembersServe: members serve"
+        "True MembersServing: members serve"
     );
     assert!(world.condition("Ready").starts_with("False"));
 }
@@ -246,7 +247,7 @@ fn a_member_that_has_joined_and_never_serves_is_unhealthy_in_the_end() {
     snapshot.database.status = Some(reconciled(&snapshot));
     assert_eq!(
         judged(&snapshot, "Degraded"),
-        "False AllWell: nothing is wrong"
+        "False Healthy: nothing is wrong"
     );
     assert_eq!(
         judged(&snapshot, "Progressing"),
@@ -298,7 +299,11 @@ fn another_level_of_durability_is_told() {
         ["acknowledged writes are Async from now on, no longer Quorum"]
     );
     let again = world.step().plan.events;
-    assert!(again.iter().all(|it| it.reason != "DurabilityChanged"));
+    assert!(
+        again
+            .iter()
+            .all(|it| it.reason != Reason::DurabilityChanged)
+    );
     world.settle();
     assert_eq!(
         world.condition("Available"),
@@ -330,7 +335,10 @@ fn a_database_is_not_ready_while_an_edit_is_not_in_force() {
     let world = World::ready(Shape::Agent, json!({"members": 3}));
     let snapshot = world.snapshot();
     let validation = validate::validate(&snapshot);
-    for (reason, expected) in [("SettingsNotApplied", "False"), ("VolumeLost", "True")] {
+    for (reason, expected) in [
+        (Reason::SettingsNotApplied, "False"),
+        (Reason::VolumeLost, "True"),
+    ] {
         let mut plan = world.plan();
         plan.activities.push(Activity {
             kind: ActivityKind::Stuck,
@@ -364,8 +372,8 @@ fn obstacles_come_before_work_and_messages_are_cut() {
     let plan = Plan {
         groups: world.database.status.clone().unwrap().groups,
         activities: vec![
-            activity(ActivityKind::Working, "Leaving", "goes on"),
-            activity(ActivityKind::Stuck, "LeaveFailed", &"ä".repeat(5000)),
+            activity(ActivityKind::Working, Reason::Leaving, "goes on"),
+            activity(ActivityKind::Stuck, Reason::LeaveFailed, &"ä".repeat(5000)),
         ],
         ..Plan::default()
     };
@@ -389,7 +397,7 @@ fn obstacles_come_before_work_and_messages_are_cut() {
     assert!(status.summary.unwrap().len() < 1100);
     let refusals: Vec<_> = (0..200)
         .map(|number| Refusal {
-            reason: "SettingRefused",
+            reason: Reason::InvalidSetting,
             message: format!("spec.config.k{number}: no"),
         })
         .collect();

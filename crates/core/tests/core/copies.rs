@@ -47,7 +47,7 @@ fn an_unmasked_copy_is_never_reached_nor_backed_up() {
     let backup = json!({"store": "vault", "logArchive": true});
     let mut scene = Scene::new(json!({"members": 3, "restoreFrom": from, "backup": backup}));
     scene.settle();
-    scene.assert("Restored", "False NoSuchMask");
+    scene.assert("Restored", "False MaskNotFound");
     assert!(scene.mover.is_none());
     scene.stores[0].spec.masks = read(json!({"anonymous": {"image": "mask:1"}}));
     scene.settle();
@@ -297,7 +297,7 @@ fn a_snapshot_counts_if_its_member_led_until_it_was_cut() {
     );
     scene.stores[0].spec.volume_snapshot_classes.clear();
     scene.pass(60);
-    scene.assert("Protected", "False NoSuchSnapshotClass");
+    scene.assert("Protected", "False SnapshotClassNotFound");
     assert_eq!(scene.snapshots.len(), 1);
 }
 
@@ -321,7 +321,7 @@ fn only_the_founder_is_made_from_a_snapshot_and_only_from_one_that_fits() {
         ("orders", "1Gi", json!(source.now)),
     ] {
         let unfit = copy(database, size, time);
-        unfit.assert("Restored", "False NoSuchSnapshot");
+        unfit.assert("Restored", "False SnapshotNotFound");
         assert!(
             !json!(unfit.world.objects.claims)
                 .to_string()
@@ -385,7 +385,11 @@ fn a_store_is_tried_after_each_edit_and_until_it_works() {
     }
     assert_eq!(
         json!(said),
-        json!([[1, "StoreFailed"], [62, "Probed"], [101, "Probed"]])
+        json!([
+            [1, "StoreFailed"],
+            [62, "StoreAvailable"],
+            [101, "StoreAvailable"]
+        ])
     );
     assert_eq!(pod, None);
 }

@@ -1,5 +1,6 @@
 //! Where members elect their leader, the operator learns of it, and asks before anybody goes who votes.
 
+use backlot_api::Reason;
 use backlot_core::plan::Plan;
 use backlot_standard::manifest::DurabilityLevel;
 use serde_json::json;
@@ -33,7 +34,7 @@ fn whoever_is_elected_gets_the_route_and_the_record() {
     assert!(later > epoch);
     assert_eq!(routed_to(&world), [second.unwrap()]);
     let events = plans.iter().flat_map(|plan| &plan.events);
-    let elected = events.filter(|event| event.reason == "LeaderElected");
+    let elected = events.filter(|event| event.reason == Reason::LeaderElected);
     assert_eq!(elected.count(), 1);
     world.unschedulable.clear();
     world.settle();
@@ -92,5 +93,5 @@ fn a_lease_is_refused_for_an_engine_with_its_own_elections() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"failover": {"leaseSeconds": 5}}));
     world.step();
-    assert!(world.condition("Ready").contains("LeaseRefused"));
+    assert!(world.condition("Ready").contains("InvalidLease"));
 }

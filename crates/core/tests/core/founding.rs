@@ -122,7 +122,7 @@ fn a_founder_whose_volume_was_replaced_founds_nothing_again() {
     assert!(
         world
             .condition("Degraded")
-            .starts_with("True FounderVolumeReplaced"),
+            .starts_with("True BootstrapVolumeReplaced"),
         "{}",
         world.condition("Degraded")
     );
@@ -145,7 +145,7 @@ fn the_volume_of_a_silent_founder_is_not_taken_for_a_replaced_one() {
     assert!(
         !world
             .condition("Degraded")
-            .contains("FounderVolumeReplaced")
+            .contains("BootstrapVolumeReplaced")
     );
     world.volume("orders-0").stamp = stamp;
     world.settle();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backlot_api::Reason;
 use backlot_api::Shared;
 use backlot_api::database::DeletionPolicy;
 use backlot_core::build;
@@ -35,7 +36,7 @@ fn a_lost_pod_comes_back_with_its_volume() {
                     .iter()
                     .map(|event| event.reason)
                     .collect::<Vec<_>>(),
-                ["PodReplaced"]
+                [Reason::PodReplaced]
             );
             world.settle();
             assert_eq!(world.volume_name(member), volume, "{shape:?}");
@@ -62,7 +63,7 @@ fn an_ended_pod_is_replaced_and_a_terminating_one_is_waited_for() {
     let plan = world.plan();
     assert_eq!(
         (plan.writes.len(), plan.activities[0].reason),
-        (0, "PodTerminating")
+        (0, Reason::PodTerminating)
     );
     world.settle();
     assert!(world.condition("Ready").starts_with("True"));
@@ -87,7 +88,7 @@ fn nothing_of_somebody_else_is_used_or_changed() {
     world.objects.pods[index].status.as_mut().unwrap().phase = Some("Failed".into());
     let plan = world.plan();
     assert_eq!(plan.writes, []);
-    assert_eq!(plan.activities[0].reason, "NameTaken");
+    assert_eq!(plan.activities[0].reason, Reason::NameConflict);
     assert_eq!(
         plan.view.unwrap().member("orders-2").unwrap().address,
         "",
@@ -112,7 +113,7 @@ fn nothing_of_somebody_else_is_used_or_changed() {
     let plan = world.plan();
     assert_eq!(
         (plan.writes.len(), plan.activities[0].reason),
-        (0, "NameTaken")
+        (0, Reason::NameConflict)
     );
 }
 
@@ -232,7 +233,7 @@ fn keys_and_passwords_of_live_data_are_not_made_anew() {
     let plan = world.plan();
     assert_eq!(
         (plan.writes.len(), plan.activities[0].reason),
-        (0, "SecretMissing")
+        (0, Reason::SecretMissing)
     );
     world.objects.secret = secret;
     passwords(&mut world).remove("secret.app");
@@ -383,14 +384,14 @@ fn a_refused_edit_changes_nothing_and_a_lost_pod_still_comes_back() {
         assert!(
             world
                 .condition("Ready")
-                .starts_with("False SettingRefused: "),
+                .starts_with("False InvalidSetting: "),
             "{}",
             world.condition("Ready")
         );
         assert!(
             world
                 .condition("Progressing")
-                .starts_with("False SettingRefused: ")
+                .starts_with("False InvalidSetting: ")
         );
         world.edit(json!({"members": 3, "config": {"no-such-key": null}}));
         world.settle();
@@ -408,7 +409,7 @@ fn a_refused_edit_may_still_pause() {
     assert!(
         world
             .condition("Ready")
-            .starts_with("False SettingRefused: ")
+            .starts_with("False InvalidSetting: ")
     );
 }
 
@@ -456,7 +457,7 @@ fn a_storage_class_that_gives_no_volume_is_named() {
         }]});
         world.objects.pods[0].status = Some(serde_json::from_value(condition).unwrap());
         let activity = world.plan().activities.remove(0);
-        assert_eq!(activity.reason, "PodNotStarting");
+        assert_eq!(activity.reason, Reason::PodNotStarting);
         assert!(activity.message.contains(says), "{}", activity.message);
     }
 }

@@ -111,7 +111,7 @@ fn each_door_has_its_service_and_is_published_once_it_has_an_address() {
         let (mut world, is_exposed) = (ready.clone(), kind != "ClusterIP");
         let first = follow(&mut world, 1, &asked);
         assert_eq!(
-            first.conditions[0].reason == "DoorPending",
+            first.conditions[0].reason == "EndpointPending",
             is_exposed,
             "{first:?}"
         );
@@ -158,7 +158,7 @@ fn a_door_that_is_refused_says_why_and_has_no_service() {
         let status = follow(&mut world, 1, &asked);
         let said = &status.conditions[0];
         assert!(
-            said.reason == "DoorRefused" && said.message.contains(words),
+            said.reason == "InvalidEndpoint" && said.message.contains(words),
             "{said:?}"
         );
         assert!(status.addresses.is_empty() && door(&mut world).is_none());

@@ -85,7 +85,11 @@ fn smaller_volumes_need_an_approval_and_room() {
     let before = world.names();
     world.edit(json!({"storage": {"size": "1Gi"}}));
     world.settle();
-    assert!(world.condition("Ready").starts_with("False AwaitsApproval"));
+    assert!(
+        world
+            .condition("Ready")
+            .starts_with("False WaitingForApproval")
+    );
     assert_eq!(world.names(), before);
     world.full.insert("orders-3".into(), (90, 0));
     world.approve_held();

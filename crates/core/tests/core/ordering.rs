@@ -57,8 +57,8 @@ fn the_only_copy_is_not_rebuilt_from_nothing() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 1}));
     world.agents.get_mut("orders-0").unwrap().phase = EnginePhase::Crashed;
     for (member, said) in [
-        ("orders-0", "True NotSupported"),
-        ("orders-7", "True NoSuchMember"),
+        ("orders-0", "True Unsupported"),
+        ("orders-7", "True MemberNotFound"),
     ] {
         let mut rebuild = world.order(json!({"rebuild": {"member": member}}));
         assert!(world.carry_through(&mut rebuild).starts_with(said));

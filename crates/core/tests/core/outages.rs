@@ -1,5 +1,6 @@
 //! A Database that accepts no writes is degraded, even if no single member is unhealthy.
 
+use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind};
 use backlot_core::snapshot::Snapshot;
 use backlot_core::validate::Refusal;
@@ -53,7 +54,7 @@ fn an_image_inspection_does_not_hide_an_outage() {
     report(&mut snapshot, "orders-0").health = None;
     let mut validation = validate::validate(&snapshot);
     validation.refusals.push(Refusal {
-        reason: "ImageNotInspected",
+        reason: Reason::ImageNotInspected,
         message: String::new(),
     });
     let plan = reconcile::plan(&snapshot, &validation);

@@ -84,7 +84,7 @@ fn whether_the_joined_component_exists_is_settled_by_founding() {
         let mut world = World::ready(Shape::Parts, with(had, 0));
         world.edit(with(wants, 0));
         let refusals = world.refusals();
-        let start = format!("MembersRefused: spec.components.keeper.members: {wants} refused");
+        let start = format!("InvalidMemberCount: spec.components.keeper.members: {wants} refused");
         assert!(
             refusals[0].starts_with(&start) && refusals[0].ends_with(answer),
             "{refusals:?}"

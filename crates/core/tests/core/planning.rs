@@ -236,10 +236,14 @@ fn a_closed_window_does_not_hide_that_a_later_edit_waits_for_an_approval() {
     world.settle();
     world.edit(json!({"changes": {"approval": "Manual"}, "resources": {"memory": "4Gi"}}));
     world.settle();
-    assert!(world.condition("Ready").starts_with("False AwaitsApproval"));
+    assert!(
+        world
+            .condition("Ready")
+            .starts_with("False WaitingForApproval")
+    );
     assert!(
         world
             .condition("Progressing")
-            .starts_with("True WindowClosed")
+            .starts_with("True WaitingForMaintenanceWindow")
     );
 }

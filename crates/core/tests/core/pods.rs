@@ -1,5 +1,6 @@
 //! Pods that do not do what they should: each is told with its remedy, and holds up nobody else.
 
+use backlot_api::Reason;
 use backlot_core::plan::{stuck, working};
 use backlot_core::reconcile;
 use backlot_core::validate;
@@ -32,12 +33,12 @@ fn a_pod_that_does_not_end_is_told_with_its_node_and_the_remedy() {
     };
     assert_eq!(
         told("2026-01-01T01:00:30Z"),
-        working("PodTerminating", "pod orders-1 is terminating")
+        working(Reason::PodTerminating, "pod orders-1 is terminating")
     );
     assert_eq!(
         told("2026-01-01T01:05:00Z"),
         stuck(
-            "PodTerminating",
+            Reason::PodTerminating,
             "pod orders-1 should have ended by now: node worker-2 does not answer, or cannot stop \
              it. If that machine is lost for good, make sure that it is off and stays off; then \
              delete its Node object, or taint it node.kubernetes.io/out-of-service"
@@ -83,7 +84,7 @@ fn a_pod_that_lost_its_label_is_told_with_the_command_that_puts_it_back() {
     });
     let plan = world.plan();
     assert_eq!((plan.writes.len(), plan.activities.len()), (0, 1));
-    assert_eq!(plan.activities[0].reason, "PodRelabelled");
+    assert_eq!(plan.activities[0].reason, Reason::PodRelabelled);
     let command = format!("kubectl label pod orders-1 --overwrite {label}=data");
     assert!(plan.activities[0].message.ends_with(&command));
 }

@@ -85,7 +85,7 @@ fn a_backup_that_cannot_start_gives_way_when_the_store_is_corrected_and_others_s
 fn wrong_settings_are_told_and_a_default_holds_where_there_are_none() {
     let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "valut"}}));
     scene.settle();
-    scene.assert("Protected", "False NoSuchStore");
+    scene.assert("Protected", "False StoreNotFound");
     scene
         .world
         .edit(json!({"backup": {"store": "vault", "schedule": "0 25 * * *"}}));
@@ -122,7 +122,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
         state: LogState::Behind(since + 600),
     });
     scene.settle();
-    scene.assert("Protected", "False LogBehind");
+    scene.assert("Protected", "False LogArchiveLagging");
     let told = scene.world.database.status.clone().unwrap().backup.unwrap();
     assert_eq!(told.recoverable_to.unwrap().0.as_second(), since + 600);
 
@@ -194,7 +194,7 @@ fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
             .is_empty()
     };
     scene.settle();
-    scene.assert("Restored", "False CopyNotAllowed");
+    scene.assert("Restored", "False RestoreNotGranted");
     assert_eq!(scene.task(), None);
     scene.stores[0].spec.copies = read(json!([{"from": "shop", "to": "default"}]));
     scene.settle();
@@ -237,14 +237,14 @@ fn a_store_that_is_away_costs_no_spool_and_silent_members_protect_nothing() {
     scene.complete("a", &["a"]);
     let stores = std::mem::take(&mut scene.stores);
     scene.settle();
-    scene.assert("Protected", "False NoSuchStore");
+    scene.assert("Protected", "False StoreNotFound");
     assert!(scene.world.plan().view.unwrap().log_archive);
     scene.stores = stores;
     scene.settle();
     scene.assert("Protected", "True");
     scene.world.silent.insert("orders-0".into(), 1000);
     scene.settle();
-    scene.assert("Protected", "False LogBehind");
+    scene.assert("Protected", "False LogArchiveLagging");
 }
 
 #[test]

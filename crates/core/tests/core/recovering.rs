@@ -1,6 +1,7 @@
 //! States that once were dead ends: an edit of the spec leads out of each, and nobody's hand is needed
 //! on pods, claims or Secrets.
 
+use backlot_api::Reason;
 use backlot_core::plan;
 use backlot_core::snapshot::{ImageFacts, Observed};
 use backlot_core::{reconcile, validate};
@@ -195,7 +196,7 @@ fn where_no_verb_removes_members_setting_them_back_recovers() {
     world.settle();
     world.edit(json!({"members": 1}));
     world.settle_with_obstacles();
-    assert!(world.condition("Degraded").contains("ShrinkNotSupported"));
+    assert!(world.condition("Degraded").contains("ScaleDownUnsupported"));
     world.edit(json!({"members": 3}));
     world.settle();
     assert_eq!(world.records(), "0:joined 1:joined 2:joined");
@@ -269,7 +270,7 @@ fn without_its_class_a_database_is_healed_and_routed() {
     world.remove_pod("orders-0");
     let mut snapshot = world.snapshot();
     snapshot.image = ImageFacts::Refused {
-        reason: "ClassNotFound",
+        reason: Reason::ClassNotFound,
         message: "gone".into(),
     };
     let validation = validate::validate(&snapshot);
@@ -342,7 +343,7 @@ fn what_the_engine_itself_says_is_in_the_conditions() {
     (0..10).for_each(|_| drop(world.step()));
     assert_eq!(
         world.condition("Progressing"),
-        "True RestartWaits: 3 members wait for a restart; only 2 of 4 voters would be up, 3 are needed. \
+        "True RestartPending: 3 members wait for a restart; only 2 of 4 voters would be up, 3 are needed. \
          Bring the others back first"
     );
     assert!(world.condition("Degraded").contains("EngineDegraded"));

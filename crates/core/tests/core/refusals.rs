@@ -82,8 +82,8 @@ volumes: [{name: data, path: /data}]
     assert_eq!(
         world.refusals(),
         [
-            "SettingRefused: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-two-1.2.3-00 -o yaml",
-            "DurabilityRefused: spec.durability: Async refused: acme-two offers none; leave it out"
+            "InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-two-1.2.3-00 -o yaml",
+            "InvalidDurability: spec.durability: Async refused: acme-two offers none; leave it out"
         ]
     );
 }
@@ -108,7 +108,7 @@ fn another_version_than_runs_is_refused() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeNotSupported: spec.version: 1.2.3 → 2.0.0 refused: its image takes no data \
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: its image takes no data \
              of another release line. Set spec.version back to 1"
         ]
     );
@@ -285,7 +285,7 @@ fn founding_failed(exit: Exit, result: VerbResult) -> Vec<String> {
 fn a_verb_that_fails_is_told_in_its_own_words() {
     assert_eq!(
         founding_failed(Exit::Unknown, VerbResult::default()),
-        ["FoundingFailed: orders-0: ended with Unknown after 5 attempts"]
+        ["BootstrapFailed: orders-0: ended with Unknown after 5 attempts"]
     );
     let error = VerbError {
         code: "DiskFull".into(),
@@ -299,7 +299,7 @@ fn a_verb_that_fails_is_told_in_its_own_words() {
                 ..VerbResult::default()
             }
         ),
-        ["FoundingFailed: orders-0: DiskFull: no space on /data. Use a larger volume"]
+        ["BootstrapFailed: orders-0: DiskFull: no space on /data. Use a larger volume"]
     );
     let blocker = Blocker {
         object: "queue jobs".into(),
@@ -314,7 +314,7 @@ fn a_verb_that_fails_is_told_in_its_own_words() {
                 ..VerbResult::default()
             }
         ),
-        ["FoundingFailed: orders-0: queue jobs: holds messages. Drain it."]
+        ["BootstrapFailed: orders-0: queue jobs: holds messages. Drain it."]
     );
 }
 

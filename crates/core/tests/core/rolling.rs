@@ -1,5 +1,6 @@
 //! Rolling restarts: one member at a time, the leader last, and only while all others are well.
 
+use backlot_api::Reason;
 use backlot_core::snapshot::{Observed, Snapshot};
 use backlot_core::{reconcile, validate};
 use backlot_standard::result::CanDisruptOutput;
@@ -82,7 +83,7 @@ fn an_engine_that_does_not_allow_a_restart_is_not_restarted() {
     (0..5).for_each(|_| drop(world.step()));
     assert_eq!(restarts(&world), [""; 0]);
     assert!(
-        world.condition("Progressing").contains("RestartWaits"),
+        world.condition("Progressing").contains("RestartPending"),
         "{}",
         world.condition("Progressing")
     );
@@ -135,7 +136,7 @@ fn what_one_engine_refuses_no_other_restarts_for() {
         let reasons = plan.activities.iter().map(|activity| activity.reason);
         let names = changes.iter().map(|change| change.member.clone());
         (
-            reasons.collect::<Vec<_>>().join(" "),
+            reasons.map(Reason::as_str).collect::<Vec<_>>().join(" "),
             names.collect::<Vec<_>>(),
         )
     };
@@ -217,7 +218,7 @@ fn where_agents_elect_such_a_setting_stays_as_it_was_and_says_so() {
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
-        "False SettingKept: max-workers stays the default 8, not `4`: followers of this engine \
+        "False SettingNotLowered: max-workers stays the default 8, not `4`: followers of this engine \
          refuse less than their leader had, and this operator cannot lower it yet"
     );
     assert!(world.condition("Ready").starts_with("True"));
@@ -239,11 +240,11 @@ fn what_stays_as_it_was_hides_no_outage() {
         let status = world.database.status.as_ref().unwrap();
         status.summary.clone().unwrap()
     };
-    assert!(summary(&world).contains("SettingKept"));
+    assert!(summary(&world).contains("SettingNotLowered"));
     world.remove_pod("orders-0");
     (0..2).for_each(|_| drop(world.step()));
-    assert!(!summary(&world).contains("SettingKept"));
-    assert!(!world.condition("Ready").contains("SettingKept"));
+    assert!(!summary(&world).contains("SettingNotLowered"));
+    assert!(!world.condition("Ready").contains("SettingNotLowered"));
 }
 
 #[test]
@@ -266,7 +267,7 @@ fn settings_that_need_the_new_pod_do_not_hold_it_up() {
         answers.disruptions.insert(member, Observed::Known(allowed));
     }
     let plan = reconcile::plan(&snapshot, &validate::validate(&snapshot));
-    assert_eq!(plan.activities[0].reason, "Updating", "{plan:?}");
+    assert_eq!(plan.activities[0].reason, Reason::Updating, "{plan:?}");
 }
 
 #[test]

@@ -67,10 +67,10 @@ fn a_shrink_is_not_begun_while_those_that_stay_are_unwell() {
         );
         let why = match shape {
             Shape::Quorum | Shape::Agent | Shape::Elected | Shape::Together => {
-                "True ShrinkWaits: orders-2 stays: orders-1 must be healthy first"
+                "True ScaleDownBlocked: orders-2 stays: orders-1 must be healthy first"
             }
             Shape::Leaderless | Shape::Parts => {
-                "True ShrinkWaits: orders-1 stays: it must run to move its data and duties away"
+                "True ScaleDownBlocked: orders-1 stays: it must run to move its data and duties away"
             }
         };
         assert_eq!(world.condition("Degraded"), why, "{shape:?}");
@@ -201,21 +201,21 @@ fn only_a_list_that_can_be_trusted_proves_that_a_member_left() {
         for (list, why) in [
             (
                 listed(&[]),
-                "ShrinkWaits: orders-2 stays: the engine's member list cannot be read (orders-0 \
+                "ScaleDownBlocked: orders-2 stays: the engine's member list cannot be read (orders-0 \
                  does not list itself)",
             ),
             (
                 listed(&others[1..]),
-                "ShrinkWaits: orders-2 stays: the engine's member list cannot be read (orders-0 \
+                "ScaleDownBlocked: orders-2 stays: the engine's member list cannot be read (orders-0 \
                  does not list itself)",
             ),
             (
                 Observed::Unknown("timeout".into()),
-                "ShrinkWaits: orders-2 stays: the engine's member list cannot be read (timeout)",
+                "ScaleDownBlocked: orders-2 stays: the engine's member list cannot be read (timeout)",
             ),
             (
                 Observed::Absent,
-                "ShrinkWaits: orders-2 stays: the engine's member list cannot be read (orders-0 \
+                "ScaleDownBlocked: orders-2 stays: the engine's member list cannot be read (orders-0 \
                  gave no answer)",
             ),
             (
@@ -256,7 +256,9 @@ fn a_ghost_that_could_be_a_member_without_engine_id_is_no_proof() {
     let plan = backlot_core::reconcile::follow(&snapshot, &wanted);
     assert_eq!(
         reasons(&plan),
-        ["ShrinkWaits: orders-2 stays: the engine lists 7, and nobody knows which member that is"]
+        [
+            "ScaleDownBlocked: orders-2 stays: the engine lists 7, and nobody knows which member that is"
+        ]
     );
 }
 
@@ -273,7 +275,7 @@ fn the_list_is_asked_of_the_leader_where_the_image_says_so() {
     assert_eq!(
         reasons(&plan),
         [
-            "ShrinkWaits: orders-2 stays: the engine's member list cannot be read (no other \
+            "ScaleDownBlocked: orders-2 stays: the engine's member list cannot be read (no other \
              member answers)"
         ]
     );
@@ -294,7 +296,7 @@ fn voters_that_are_not_known_to_be_up_are_not_counted() {
     let plan = leaving(Shape::Quorum, &listed(&votes));
     assert!(
         reasons(&plan).iter().any(|reason| reason
-            == "ShrinkWaits: orders-2 stays: only 2 of the 4 voters that remain are up, 3 are \
+            == "ScaleDownBlocked: orders-2 stays: only 2 of the 4 voters that remain are up, 3 are \
                 needed. Bring the others back first"),
         "{:?}",
         reasons(&plan)
@@ -314,7 +316,7 @@ fn a_quorum_that_is_lost_midway_stops_the_shrink_until_it_is_back() {
     (0..6).for_each(|_| drop(world.step()));
     let said = reasons(&world.plan()).join("; ");
     assert!(
-        said.contains("ShrinkWaits: orders-2 stays: only 1 of the 2 voters"),
+        said.contains("ScaleDownBlocked: orders-2 stays: only 1 of the 2 voters"),
         "{said}"
     );
     assert!(world.objects.pod("orders-2").is_some());

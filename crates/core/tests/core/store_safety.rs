@@ -1,5 +1,6 @@
 //! Damage reports, the final log archive, and the isolation of namespaces in a store.
 
+use backlot_api::Reason;
 use backlot_api::job::Task;
 use backlot_api::labels;
 use backlot_core::plan::{Plan, Write};
@@ -93,7 +94,7 @@ fn a_stop_or_a_deletion_waits_for_the_archiver_but_not_forever() {
         assert_eq!(
             last.events
                 .iter()
-                .any(|it| it.reason == "FinalLogNotArchived"),
+                .any(|it| it.reason == Reason::FinalLogNotArchived),
             !is_store_up
         );
         scene.world.objects.pods.clear();
@@ -172,7 +173,7 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
         let ready = json!({"type": "Ready", "status": status, "reason": reason, "message": "", "lastTransitionTime": now});
         read(json!({"lastProbeTime": now, "conditions": [ready]}))
     };
-    scene.stores[0].status = probed("True", "Probed");
+    scene.stores[0].status = probed("True", "StoreAvailable");
     let after = |minutes| {
         probes::acts(
             &scene.stores[0],
@@ -394,7 +395,11 @@ fn an_archive_failure_during_the_shutdown_is_reported() {
         plan(&mut scene);
         scene.archive = read(json!({"draining": true, "drainFailed": true}));
         let events = plan(&mut scene).events;
-        assert!(events.iter().any(|it| it.reason == "FinalLogNotArchived"));
+        assert!(
+            events
+                .iter()
+                .any(|it| it.reason == Reason::FinalLogNotArchived)
+        );
         if !is_deleted {
             scene.world.objects.pods.clear();
             plan(&mut scene);

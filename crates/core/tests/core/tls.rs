@@ -41,7 +41,11 @@ fn a_new_database_refuses_clear_text_and_its_binding_says_whom_to_trust() {
 #[test]
 fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-    assert!(world.condition("Encrypted").starts_with("False NotOffered"));
+    assert!(
+        world
+            .condition("Encrypted")
+            .starts_with("False Unsupported")
+    );
     world.edit(json!({"tls": {"mode": "Required"}}));
     assert!(world.refusals()[0].contains("has no TLS"));
     world.edit(json!({"tls": null}));

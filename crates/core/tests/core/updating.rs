@@ -1,6 +1,7 @@
 //! Updates: another size, place or image is taken up by one member after the other; the first that
 //! does not come back stops the rest, and reverting repairs it.
 
+use backlot_api::Reason;
 use backlot_core::snapshot::{Snapshot, UsableImage};
 use backlot_core::{reconcile, validate};
 use backlot_standard::verb::Verb;
@@ -228,7 +229,7 @@ fn a_newer_patch_level_is_taken_up_and_another_version_is_not() {
             assert!(
                 world
                     .condition("Progressing")
-                    .contains("UpgradeNotSupported: the class names")
+                    .contains("UpgradeUnsupported: the class names")
             );
             assert!(world.condition("Ready").starts_with("True"));
         }
@@ -321,7 +322,7 @@ fn volumes_grow_while_members_run() {
         let pods = world.objects.pods.clone();
         world.edit(json!({"storage": {"size": "2Gi"}}));
         world.step();
-        assert!(world.condition("Progressing").contains("VolumeGrowing"));
+        assert!(world.condition("Progressing").contains("VolumeExpanding"));
         world.settle();
         let all = world.objects.claims.len();
         assert_eq!(sizes(&world), vec!["2Gi"; all], "{shape:?}");
@@ -348,7 +349,7 @@ fn volumes_that_grow_only_when_they_are_mounted_get_new_pods_one_by_one() {
         world.edit(json!({"storage": {"size": "2Gi"}}));
         world.settle();
         assert_eq!(world.objects.pods, pods, "{shape:?}: the kubelet has time");
-        assert!(world.condition("Progressing").contains("VolumeGrowing"));
+        assert!(world.condition("Progressing").contains("VolumeExpanding"));
         world.wait(6);
         world.step();
         let progress = world.condition("Progressing");
@@ -405,9 +406,9 @@ fn a_driver_that_says_nothing_for_minutes_is_an_obstacle() {
         let validation = validate::validate(snapshot);
         reconcile::plan(snapshot, &validation).activities[0].reason
     };
-    assert_eq!(reason(&snapshot), "VolumeGrowing");
+    assert_eq!(reason(&snapshot), Reason::VolumeExpanding);
     snapshot.now += jiff::SignedDuration::from_mins(6);
-    assert_eq!(reason(&snapshot), "VolumeResizeFailed");
+    assert_eq!(reason(&snapshot), Reason::VolumeResizeFailed);
 }
 
 #[test]

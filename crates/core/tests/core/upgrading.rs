@@ -76,7 +76,7 @@ fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
     world.settle();
     let said = world.condition("Ready");
     assert!(
-        said.starts_with("False AwaitsApproval") && said.contains("files are converted"),
+        said.starts_with("False WaitingForApproval") && said.contains("files are converted"),
         "{said}"
     );
     assert!(world.is_up("orders-1"), "healing waits, too");
@@ -88,7 +88,11 @@ fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
     backup(&mut world);
     world.wait(61);
     world.settle();
-    assert!(world.condition("Ready").starts_with("False AwaitsBackup"));
+    assert!(
+        world
+            .condition("Ready")
+            .starts_with("False WaitingForBackup")
+    );
     assert_eq!(on_new(&world), 0);
     backup(&mut world);
     assert_eq!(world.settle().activities, []);
@@ -157,7 +161,7 @@ fn a_lost_status_forgets_no_upgrade() {
     assert!(
         world
             .condition("Progressing")
-            .starts_with("False AwaitsApproval")
+            .starts_with("False WaitingForApproval")
     );
 }
 
@@ -184,7 +188,11 @@ fn what_the_image_forbids_is_refused_before_and_amid_an_upgrade() {
         }
         world.edit(json!({"members": 5}));
         world.settle();
-        assert!(world.condition("Ready").starts_with("False UpgradeForbids"));
+        assert!(
+            world
+                .condition("Ready")
+                .starts_with("False BlockedByUpgrade")
+        );
         assert_eq!(
             (world.members().len(), on_new(&world)),
             (3, if is_amid { 3 } else { 0 })
@@ -213,7 +221,7 @@ fn a_skipped_version_is_refused_with_the_steps_between() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeNotSupported: spec.version: 1.2.3 → 2.0.0 refused: it takes over from 1.10 only, so go by 1.3.4, then 1.10.1 \
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: it takes over from 1.10 only, so go by 1.3.4, then 1.10.1 \
           first. Set spec.version back to 1"
         ]
     );
@@ -324,7 +332,7 @@ fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
     assert!(
         world
             .condition("Progressing")
-            .starts_with("False AwaitsBackup")
+            .starts_with("False WaitingForBackup")
     );
     world.agents.get_mut("orders-1").unwrap().phase = EnginePhase::Crashed;
     world.settle();

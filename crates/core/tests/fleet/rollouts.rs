@@ -192,7 +192,7 @@ fn harm_is_not_forgotten_by_a_retry_a_site_that_goes_away_or_a_lost_status() {
     world.order(&Order::Retry);
     comes_to(&mut world, "Updating", 2);
     world.connect("west", false);
-    comes_to(&mut world, "HeldUp", 2);
+    comes_to(&mut world, "Blocked", 2);
     world.connect("west", true);
     world.rollout.status = None;
     for order in [Order::Resume, Order::Retry, Order::Rollback] {
@@ -211,34 +211,34 @@ fn what_nobody_can_see_has_not_soaked() {
     world.run(2);
     world.patch(
         &at(0),
-        &json!({"status": {"summary": "Refused: another edit"}}),
+        &json!({"status": {"specRefused": true, "summary": "Refused: another edit"}}),
     );
     comes_to(&mut world, "nobody can tell", 1);
     world.patch(&at(0), &json!({"status": {"summary": "Ready"}}));
     world.run(4);
     assert_eq!(world.phase(1), Phase::Done);
     world.connect("west", false);
-    comes_to(&mut world, "HeldUp: west", 2);
+    comes_to(&mut world, "Blocked: west", 2);
 }
 
 #[test]
 fn a_setting_that_the_operator_keeps_is_neither_rolled_back_nor_out() {
     let mut world = World::new(2, &json!({}));
     comes_to(&mut world, "RolledOut", 2);
-    let mut kept = conditions(&["Progressing", "Ready", "Available"]);
-    merge(
-        &mut kept["status"]["conditions"][0],
-        &json!({"status": "False", "reason": "SettingKept", "message": "cache stays `2`"}),
-    );
+    let kept = json!({"status": {"unappliedSettings": ["other", "cache"]}});
     world.patch(&at(0), &kept);
     world.order(&Order::Rollback);
     comes_to(
         &mut world,
-        "Refused: 1 is left; east/team-0/db-0: cache stays",
+        "Refused: 1 is left; east/team-0/db-0: cache keeps its value",
         0,
     );
     world.rollout = World::new(0, &json!({})).rollout;
-    comes_to(&mut world, "Halted: east/team-0/db-0: cache stays", 1);
+    comes_to(
+        &mut world,
+        "Halted: east/team-0/db-0: cache keeps its value",
+        1,
+    );
 }
 
 #[test]
@@ -306,6 +306,6 @@ fn an_outline_is_not_taken_for_a_spec_without_settings() {
     let entry = world.fleet.databases.get_mut(&at(0)).unwrap();
     *entry = backlot_core::fleet::summary::outline((**entry).clone()).into();
     world.decide();
-    assert!(world.status().summary.starts_with("HeldUp"));
+    assert!(world.status().summary.starts_with("Blocked"));
     comes_to(&mut world, "RolledOut: 2 done", 2);
 }

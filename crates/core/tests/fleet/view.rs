@@ -25,10 +25,7 @@ fn ready_is_said_only_of_a_spec_that_is_in_force() {
             json!({"status": {"plan": {"hash": "", "changes": []}}}),
             Health::Waiting,
         ),
-        (
-            json!({"status": {"summary": "Refused: no"}}),
-            Health::Refused,
-        ),
+        (json!({"status": {"specRefused": true}}), Health::Refused),
         (
             conditions(&["Ready", "Available", "Progressing"]),
             Health::Progressing,

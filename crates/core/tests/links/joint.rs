@@ -32,7 +32,7 @@ fn peers_keep_their_data_and_a_stretch_takes_no_target_that_has_some() {
         settles(&mut world, reason, BOTH);
         assert_eq!(world.sites[1].data.len(), records);
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
-        settles(&mut world, "LinkEnded", BOTH);
+        settles(&mut world, "LinkDeleted", BOTH);
         assert!(world.sites.iter().all(|it| it.half.is_none()));
     }
 }
@@ -87,20 +87,20 @@ fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
     let mut world = joined(Family::Stretch);
     world.sites[0].is_away = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
     delete_half(&mut world, 1);
-    settles(&mut world, "LinkEnded", BOTH);
+    settles(&mut world, "LinkDeleted", BOTH);
     let record = serde_json::json!(world.sites[1].end.record);
     assert_eq!(record["guestOf"], record["view"]["link"]["id"]);
 
     for side in 0..2 {
         let mut world = joined(Family::Stretch);
-        assert_eq!(world.reason("SplitBrainRisk"), "BothWrite");
+        assert_eq!(world.reason("SplitBrainRisk"), "MultipleWriters");
         delete_half(&mut world, side);
         settles(&mut world, "Released", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
         world.sites[side].is_away = true;
-        settles(&mut world, "SiteAway", BOTH);
+        settles(&mut world, "SiteUnreachable", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
     }
 }
@@ -186,7 +186,7 @@ fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
         let half = world.sites[1].half.as_mut().unwrap();
         half.status.as_mut().unwrap().flow = Some(flow);
         world.round();
-        assert_eq!(world.reason("Ready"), "SiteAway");
+        assert_eq!(world.reason("Ready"), "SiteUnreachable");
         let summary = world.link.status.unwrap().summary;
         assert_eq!(
             summary.contains("delete the LinkHalf"),

@@ -67,7 +67,7 @@ fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
             "{words}"
         );
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
-        settles(&mut world, "LinkEnded", [true; 2]);
+        settles(&mut world, "LinkDeleted", [true; 2]);
         assert!(world.round() && world.sites.iter().all(|it| it.half.is_none()));
     }
 }
@@ -120,7 +120,7 @@ fn a_forced_switchover_tells_of_two_writers_and_its_consent_counts_once() {
     let mut world = World::linked();
     world.sites[0].is_away = true;
     world.ask_for(Side::Target);
-    settles(&mut world, "SiteAway", EAST);
+    settles(&mut world, "SiteUnreachable", EAST);
     world.link.spec.force = world.consent();
     settles(&mut world, "NeedsReseed", [true; 2]);
     assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
@@ -130,13 +130,13 @@ fn a_forced_switchover_tells_of_two_writers_and_its_consent_counts_once() {
     settles(&mut world, "NeedsReseed", WEST);
     assert_eq!(
         (&*world.reason("SplitBrainRisk"), world.sites[0].data.len()),
-        ("OneWriter", 2)
+        ("SingleWriter", 2)
     );
     world.link.spec.reseed = world.consent();
     settles(&mut world, "Replicating", WEST);
     world.sites[1].is_away = true;
     world.ask_for(Side::Source);
-    settles(&mut world, "SiteAway", WEST);
+    settles(&mut world, "SiteUnreachable", WEST);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_dead_operator_is_not_taken_for_a_quiet_one() {
     world.decide(&world.sites.each_ref().map(Site::observed));
     assert_eq!(
         (world.reason("Ready"), world.link.status.unwrap().lag),
-        ("WaitsForSite".to_owned(), None)
+        ("WaitingForSite".to_owned(), None)
     );
 }
 
@@ -188,13 +188,13 @@ fn a_link_ends_with_the_peer_gone_and_only_a_person_releases_the_mirror() {
     let mut world = World::linked();
     world.sites[1].is_away = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
     assert!(world.sites[0].half.is_none() && !world.round());
     world.sites[1].is_away = false;
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
     assert!(world.round());
     delete_half(&mut world, 1);
-    settles(&mut world, "LinkEnded", [true; 2]);
+    settles(&mut world, "LinkDeleted", [true; 2]);
 }
 
 #[test]
@@ -215,6 +215,6 @@ fn one_site_cannot_make_itself_the_writer_and_the_hub_cannot_swap_the_peer() {
     east.spec.peer_identity = east.status.clone().unwrap().identity;
     let decision = &mut world.sites[1].half.as_mut().unwrap().spec.decision;
     (decision.epoch, decision.writer, decision.phase) = (99, Side::Target, Phase::Seeding);
-    settles(&mut world, "HubBehind", [true; 2]);
+    settles(&mut world, "HubOutdated", [true; 2]);
     assert_eq!(world.sites[0].views[0].clone().unwrap().trusted, trusted);
 }

@@ -152,7 +152,7 @@ impl Run {
         (world.link.spec.force, world.link.spec.reseed) = (None, None);
         world.settle();
         world.wait(70);
-        if world.settle() == "HubBehind" {
+        if world.settle() == "HubOutdated" {
             assert_eq!(self.seed % 4, 2, "seed {}", self.seed);
             let newest = world
                 .sites

@@ -27,7 +27,7 @@ fn a_hub_that_returns_amid_a_switchover_adds_no_writer_to_the_one_that_a_person_
     without_hub(&mut world);
     settles(&mut world, "Released", WEST);
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkEnded", WEST);
+    settles(&mut world, "LinkDeleted", WEST);
 
     let mut world = switching();
     world.round();
@@ -97,7 +97,7 @@ fn a_switchover_waits_for_the_archive_and_a_mere_copy_is_not_forced() {
     world.sites[0].end.is_log_behind = true;
     world.settle();
     world.ask_for(Side::Target);
-    settles(&mut world, "LogBehind", EAST);
+    settles(&mut world, "LogArchiveLagging", EAST);
     world.sites[1].grant.as_mut().unwrap().send = false;
     world.settle();
     world.link.spec.force = world.consent();
@@ -165,7 +165,7 @@ fn loss_is_offered_only_when_the_writer_is_in_trouble() {
     }
     world.sites[1].is_away = true;
     world.ask_for(Side::Source);
-    settles(&mut world, "SiteAway", WEST);
+    settles(&mut world, "SiteUnreachable", WEST);
     assert!(offers(&world));
 }
 
@@ -207,10 +207,10 @@ fn a_half_that_is_missing_when_the_link_ends_makes_no_writer() {
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
     world.round();
     world.sites[1].half = half;
-    settles(&mut world, "LinkEnded", [false; 2]);
+    settles(&mut world, "LinkDeleted", [false; 2]);
     assert!(world.round());
     delete_half(&mut world, 0);
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn the_end_of_a_link_adds_no_writer_to_one_that_was_released_before_the_new_one_
     delete_half(&mut world, 0);
     without_hub(&mut world);
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
     assert!(world.round());
 }
 
@@ -274,7 +274,7 @@ fn a_switchover_that_hangs_names_the_member_that_it_waits_for() {
 fn a_new_link_says_how_to_get_rid_of_what_is_left_of_the_last() {
     let mut world = World::linked();
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkEnded", EAST);
+    settles(&mut world, "LinkDeleted", EAST);
     world.link = World::new().link;
     world.link.metadata.uid = Some("another".to_owned());
     settles(&mut world, "AlreadyLinked", EAST);

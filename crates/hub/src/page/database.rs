@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Redirect;
+use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::fleet::{Address, FleetDatabase};
 use backlot_api::{Backup, Database, DatabaseStatus, labels};
@@ -132,7 +133,7 @@ fn waits(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup {
     let work = status
         .conditions
         .iter()
-        .find(|it| it.type_ == "Progressing" && it.reason != "Settled");
+        .find(|it| it.type_ == "Progressing" && it.reason != Reason::Settled);
     html! {
         h2 { "Waits for" }
         p { (work.map_or("Nothing.", |it| &it.message)) }

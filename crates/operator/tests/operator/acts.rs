@@ -57,7 +57,7 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         let known: Operation = world.server.get(NAMESPACE, "move").unwrap();
         assert!(known.is_over(), "{fault:?}: {:?}", known.status);
         let conditions = known.status.unwrap().conditions;
-        assert_eq!(conditions[1].reason, "NotSupported", "{fault:?}");
+        assert_eq!(conditions[1].reason, "Unsupported", "{fault:?}");
         let changes = connection.writes().into_iter().filter(|it| it.changed);
         // A rejection adds an event, and a condition that is set and cleared.
         // Otherwise there is one write for the status and one for the receipt.

@@ -323,7 +323,7 @@ async fn retained_volumes_of_another_class_are_refused() {
         .unwrap();
     world.steps(5).await;
     let degraded = world.condition(NAME, "Degraded");
-    assert_eq!(degraded.1, "RetainedDataOfAnotherClass", "{degraded:?}");
+    assert_eq!(degraded.1, "RetainedClassMismatch", "{degraded:?}");
     assert!(world.server.list::<Pod>(NAMESPACE).is_empty());
 }
 
@@ -342,7 +342,7 @@ async fn a_refused_edit_touches_nothing_and_reverting_it_recovers() {
     let degraded = world.condition(NAME, "Degraded");
     assert_eq!(
         (degraded.0.as_str(), degraded.1.as_str()),
-        ("True", "SettingRefused"),
+        ("True", "InvalidSetting"),
         "{degraded:?}"
     );
     assert_eq!(changes(&world), vec![]);

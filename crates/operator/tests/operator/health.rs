@@ -70,7 +70,7 @@ fn cases() -> Vec<Case> {
     let half = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": end, "decision": decision});
     let failed = "Complete/False/Broken Failed/True/Broken";
     let kinds = [
-        states::<Account>(&of_database, "Ready/False/AccountRefused"),
+        states::<Account>(&of_database, "Ready/False/InvalidAccount"),
         states::<Backup>(&of_database, failed),
         states::<BackupStore>(
             &json!({"claim": "a", "secret": "a", "namespaces": {}}),
@@ -85,7 +85,7 @@ fn cases() -> Vec<Case> {
             &json!({"source": end, "target": end}),
             "Ready/False/NeedsReseed",
         ),
-        states::<DatabaseObject>(&of_database, "Ready/False/ObjectRefused"),
+        states::<DatabaseObject>(&of_database, "Ready/False/InvalidObject"),
         states::<LinkHalf>(&half, "Applied/False/NotEmpty"),
         states::<Operation>(&of_database, failed),
         states::<Rollout>(
@@ -198,13 +198,13 @@ async fn a_database_is_reconciling_until_the_last_member_has_changed() {
     world.settle().await;
     assert_eq!(
         world.database().true_condition(STALLED).unwrap().reason,
-        "SettingRefused"
+        "InvalidSetting"
     );
 }
 
 #[test]
 fn a_database_is_not_current_while_its_backups_do_not_work() {
-    for (protected, is_reconciling) in [("False/NoSuchStore", true), ("True/BackedUp", false)] {
+    for (protected, is_reconciling) in [("False/StoreNotFound", true), ("True/BackedUp", false)] {
         let conditions = format!("Ready/True/Ready Protected/{protected}");
         let database: Database = object(&json!({"class": "a"}), &conditions);
         assert_eq!(

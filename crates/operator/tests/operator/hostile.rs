@@ -223,7 +223,7 @@ async fn a_namespace_that_is_deleted_gives_no_errors() {
     for _ in 0..3 {
         world.pass().await;
         assert_eq!(world.errors, vec![]);
-        assert_ne!(world.condition(NAME, "Degraded").1, "WriteRefused");
+        assert_ne!(world.condition(NAME, "Degraded").1, "WriteRejected");
     }
 }
 

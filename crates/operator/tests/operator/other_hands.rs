@@ -78,7 +78,7 @@ async fn a_name_that_is_taken_is_said_in_the_condition() {
     let degraded = world.condition(NAME, "Degraded");
     assert_eq!(
         (degraded.0.as_str(), degraded.1.as_str()),
-        ("True", "NameTaken"),
+        ("True", "NameConflict"),
         "{degraded:?}"
     );
     assert!(degraded.2.contains("orders-1"), "{degraded:?}");
@@ -113,7 +113,7 @@ async fn a_users_service_of_our_name_is_not_overwritten() {
     let degraded = world.condition(NAME, "Degraded");
     assert_eq!(
         (degraded.0.as_str(), degraded.1.as_str()),
-        ("True", "NameTaken"),
+        ("True", "NameConflict"),
         "{degraded:?}"
     );
     assert_eq!(

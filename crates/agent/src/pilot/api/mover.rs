@@ -12,7 +12,7 @@ use std::time::Duration;
 use backlot_standard::backup::{
     DATA_PATH, LOG_PATH, LOG_TAIL_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, is_segment_name,
 };
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{Lane, Verb};
 use base64::Engine as _;
@@ -76,7 +76,7 @@ async fn data(
     if let Some((status, why)) = refusal(&pilot, verb) {
         return Ok(error(status, why));
     }
-    let mut call = Call::own(verb, &pilot.hello.boot_id, 1, Reason::Poll);
+    let mut call = Call::own(verb, &pilot.hello.boot_id, 1, CallReason::Poll);
     if let Some(params) = request.headers().get(PARAMS_HEADER) {
         call.params = serde_json::from_slice(params.as_bytes())?;
     }

@@ -19,6 +19,7 @@ use backlot_election::{
 };
 use backlot_member::election;
 use backlot_member::volume::Volume;
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
 use backlot_standard::status::Blocked;
 use backlot_standard::verb::Verb;
@@ -77,7 +78,7 @@ pub async fn run(pilot: Rc<Pilot>, letters: mpsc::Receiver<Letter>) {
     pilot.update(|state| {
         state.election = Some(Order::Fence);
         state.election_blocked = matches!(ended, StateError::Lost(_)).then(|| Blocked {
-            reason: "ElectionStateLost".to_owned(),
+            reason: BlockReason::ElectionStateLost.to_string(),
             message: ended.to_string(),
         });
     });
@@ -356,13 +357,13 @@ impl Elector {
     fn blocked(&self) -> Option<Blocked> {
         let (reason, message) = if self.participant.is_history_replaced() {
             (
-                "HistoryReplaced",
+                BlockReason::HistoryReplaced,
                 "a recovery has replaced this member's data, so it cannot vote or lead. Bring the last \
                  leader back, or create an Operation with spec.recoverQuorum.member",
             )
         } else if self.participant.awaits_rebuild() {
             (
-                "WaitingForRebuild",
+                BlockReason::WaitingForRebuild,
                 "this member's data cannot follow the leader and will be rebuilt automatically. \
                  Without a healthy majority, rebuilds are delayed and run one at a time",
             )
@@ -370,7 +371,7 @@ impl Elector {
             return None;
         };
         Some(Blocked {
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message: message.to_owned(),
         })
     }

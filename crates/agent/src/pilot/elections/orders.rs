@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use backlot_election::{Acks, Engine, Order};
 use backlot_member::election::{Act, Facts, next_act};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, RoleOutput};
 use backlot_standard::verb::{Lane, Verb};
 use serde_json::{Value, json};
@@ -271,7 +271,7 @@ fn names(pilot: &Pilot, acks: &Acks) -> Vec<String> {
 
 /// Calls a verb, and ends it when another order comes; soon if only who confirms writes is to be another.
 async fn call_under(pilot: &Pilot, order: &Order, verb: Verb, params: &Value) -> Outcome {
-    let mut call = Call::own(verb, &pilot.session_name(), 1, Reason::Restart);
+    let mut call = Call::own(verb, &pilot.session_name(), 1, CallReason::Restart);
     call.params = params.as_object().cloned().unwrap_or_default();
     let called = pilot.call(&call);
     tokio::pin!(called);
@@ -311,7 +311,7 @@ async fn shorten_stop(pilot: &Pilot, image: &Image, order: &Order) {
         .link_view()
         .is_some_and(|it| it.link.serves && !it.link.role.takes_writes());
     if is_planned && matches!(order, Order::Lead { .. }) && image.has(Verb::PreStop) {
-        let call = Call::own(Verb::PreStop, "link", 1, Reason::Restart);
+        let call = Call::own(Verb::PreStop, "link", 1, CallReason::Restart);
         tokio::select! {
             _ = pilot.call(&call) => {}
             () = pilot.another_order(Some(order)) => {}

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use backlot_member::back_off;
 use backlot_member::last_good::LastGood;
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::status::{Blocked, EngineExit};
 use backlot_standard::verb::Lane;
 use nix::unistd::{Pid, getpid, getppid};
@@ -26,7 +27,7 @@ use crate::paths::Paths;
 use crate::pilot::Pilot;
 use crate::pilot::disk;
 use crate::pilot::engine::start::OTHER_SETTINGS;
-use crate::pilot::state::{DEPOSED, START_FAILED, Session};
+use crate::pilot::state::{DEPOSED, Session};
 use crate::pilot::verb::secrets;
 use crate::process;
 use crate::protocol::{Ended, Hello, Lines, Running, ToKeeper, ToPilot, encode};
@@ -286,7 +287,7 @@ fn note_end(pilot: &Rc<Pilot>, ended: Ended) {
         }
         let why = unwell.map_or_else(|| last_words(&exit), str::to_owned);
         state.blocked = Some(Blocked {
-            reason: START_FAILED.to_owned(),
+            reason: BlockReason::StartFailed.to_string(),
             message: why.clone(),
         });
         Some((session.told, why))

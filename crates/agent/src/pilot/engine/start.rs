@@ -7,7 +7,7 @@ use backlot_member::config::{self, Values};
 use backlot_member::election::started_under;
 use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, PrepareOutput, RenderOutput};
 use backlot_standard::verb::{Lane, Verb};
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ impl Pilot {
         self.update(|state| state.engine.preparing = true);
         let attempt = self.state.borrow().failures + 1;
         let purpose = self.incarnation();
-        let mut call = Call::own(Verb::Clone, &purpose, attempt, Reason::Create);
+        let mut call = Call::own(Verb::Clone, &purpose, attempt, CallReason::Create);
         let (needs_copy, leader) = {
             let state = self.state.borrow();
             (state.needs_copy(image), state.election.clone())
@@ -374,7 +374,7 @@ impl Pilot {
             (state.engine.stopping, state.engine.was_forced) = (true, false);
             let is_hung = state.engine.unwell == Some(HUNG);
             let reason = if state.terminating {
-                Reason::Drain
+                CallReason::Drain
             } else {
                 self.order_reason(state)
             };
@@ -437,22 +437,22 @@ impl Pilot {
         timeout(limit, ended).await.is_ok()
     }
 
-    fn start_reason(&self) -> Reason {
+    fn start_reason(&self) -> CallReason {
         let state = self.state.borrow();
         if state.engine.starts == 0 && !state.history.started {
-            Reason::Create
+            CallReason::Create
         } else {
             self.order_reason(&state)
         }
     }
 
-    fn order_reason(&self, state: &State) -> Reason {
+    fn order_reason(&self, state: &State) -> CallReason {
         let journal = self.journal.borrow();
         let order = state
             .orders
             .front()
             .and_then(|order| journal.get(&order.id));
-        order.map_or(Reason::Restart, |entry| entry.request.reason)
+        order.map_or(CallReason::Restart, |entry| entry.request.reason)
     }
 
     /// Name of the present run of the engine.

@@ -3,8 +3,9 @@
 //! Invariant: a seed is noted as done only when this member is the group's one voter, so that no member with the data of before
 //! leads again.
 
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::link::Seed;
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
 use backlot_standard::status::Blocked;
 use backlot_standard::verb::{Lane, Verb};
@@ -51,7 +52,7 @@ impl Pilot {
             Verb::LinkSeed,
             &format!("{}-{}", seed.serial, seed.epoch),
             1,
-            Reason::Create,
+            CallReason::Create,
         );
         let called = self.call(&call);
         tokio::pin!(called);
@@ -71,7 +72,7 @@ impl Pilot {
                 .1
                 .is_some_and(|it| it.lease_milliseconds.is_some());
         });
-        let is_lost = |blocked: &&Blocked| blocked.reason == "ElectionStateLost";
+        let is_lost = |blocked: &&Blocked| blocked.reason == BlockReason::ElectionStateLost;
         self.until(|state| {
             !state.link.refounds || state.election_blocked.iter().any(|it| is_lost(&it))
         })

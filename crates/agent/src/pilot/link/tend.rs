@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use backlot_member::back_off;
 use backlot_standard::link::{Family, Flow, Link, LinkOutput, LinkRole};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{EngineState, Verb};
 
@@ -109,9 +109,9 @@ async fn tend(
 
 async fn call(pilot: &Pilot, verb: Verb, question: &LinkQuestion) -> Outcome {
     let reason = if verb == Verb::LinkStatus {
-        Reason::Poll
+        CallReason::Poll
     } else {
-        Reason::Config
+        CallReason::Config
     };
     let mut call = Call::own(verb, &pilot.session_name(), 1, reason);
     call.params

@@ -17,6 +17,7 @@ use backlot_member::lifecycle::Order;
 use backlot_member::volume::Volume;
 use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::backup::LogStatus;
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::{DurabilityLevel, Manifest};
 use backlot_standard::request::{Member, VolumeHistory};
 use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, RoleOutput};
@@ -33,9 +34,6 @@ use crate::pilot::view::Held;
 use crate::protocol::Running;
 pub use hangs::Symptom;
 pub use link::{LinkAnswer, LinkQuestion, LinkState, SEEDED};
-
-/// Reason shown while the engine does not come up.
-pub const START_FAILED: &str = "StartFailed";
 
 /// Why an engine is stopped that must not go on in its role; no failure of the engine.
 pub const DEPOSED: &str = "it is not to go on in its role";
@@ -407,7 +405,7 @@ impl State {
     /// succeeds.
     pub fn unblock(&mut self) {
         self.blocked
-            .take_if(|blocked| blocked.reason != START_FAILED);
+            .take_if(|blocked| blocked.reason != BlockReason::StartFailed);
     }
 
     /// Whether the engine runs and everything that follows a start is done.
@@ -481,7 +479,7 @@ impl State {
 /// What is shown while a verb of the lifecycle fails.
 pub fn verb_failed(verb: Verb, error: &str) -> Blocked {
     Blocked {
-        reason: "VerbFailed".to_owned(),
+        reason: BlockReason::VerbFailed.to_string(),
         message: format!("{}: {error}", verb.name()),
     }
 }

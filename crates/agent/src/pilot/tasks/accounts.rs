@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backlot_member::back_off;
 use backlot_standard::accounts::{AccountOutput, AppliedAccounts};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use tokio::time::{Instant, timeout_at};
 
@@ -88,7 +88,7 @@ async fn apply(pilot: &Pilot, wanted: &AppliedAccounts) -> bool {
     let before = run();
     let is_resync = is_applied(&pilot.state.borrow(), wanted);
     pilot.update_session(|session| session.are_accounts_stale = false);
-    let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, Reason::Config);
+    let mut call = Call::own(Verb::Account, &pilot.session_name(), 1, CallReason::Config);
     call.params
         .insert("writable".to_owned(), wanted.writable.into());
     let generation = pilot

@@ -10,6 +10,7 @@ use backlot_member::leadership::awaits_promotion;
 use backlot_member::lifecycle::{Facts, Order, Step, decide};
 use backlot_member::operation::Verdict;
 use backlot_member::volume::Volume;
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Founding;
 use backlot_standard::operation::{OperationReport, OperationState};
 use backlot_standard::result::{DataState, Exit, VerbError};
@@ -203,7 +204,7 @@ async fn is_volume_in_use(pilot: &Rc<Pilot>) -> bool {
     let in_use = match disk::apart(look).await {
         Ok(Err(error @ LockError::InUse)) => {
             let blocked = Blocked {
-                reason: "VolumeInUse".to_owned(),
+                reason: BlockReason::VolumeInUse.to_string(),
                 message: error.to_string(),
             };
             show(pilot, Some(blocked));

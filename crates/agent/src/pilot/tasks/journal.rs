@@ -201,7 +201,7 @@ fn ends_with_newline(file: &mut File) -> io::Result<bool> {
 mod tests {
     use super::*;
     use backlot_standard::operation::Act;
-    use backlot_standard::request::Reason;
+    use backlot_standard::request::CallReason;
 
     fn entry(id: &str, state: OperationState) -> Entry {
         Entry {
@@ -211,7 +211,7 @@ mod tests {
                 operator_epoch: 4,
                 view_generation: 1,
                 act: Act::Restart,
-                reason: Reason::Restart,
+                reason: CallReason::Restart,
                 subject: None,
                 via: None,
                 params: serde_json::Map::new(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use backlot_election::Order;
 use backlot_standard::manifest::Elections;
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{ClusterHealth, HealthOutput, ProcessHealth, RoleOutput};
 use backlot_standard::verb::{Lane, Verb};
 
@@ -196,7 +196,7 @@ pub async fn ask_role(pilot: &Pilot, starts: u32) -> Result<(), String> {
         (session.under.clone(), session.is_done, state.told_at)
     };
     let before = told(&pilot.state.borrow());
-    let call = Call::own(Verb::Role, "poll", 1, Reason::Poll);
+    let call = Call::own(Verb::Role, "poll", 1, CallReason::Poll);
     let role: Result<RoleOutput, String> = pilot.call(&call).await.output();
     let answered = role.as_ref().map(drop).map_err(Clone::clone);
     pilot.update(|state| {
@@ -309,7 +309,7 @@ async fn health(pilot: &Pilot, image: &Image) -> Result<HealthOutput, String> {
         });
     }
     pilot
-        .call(&Call::own(Verb::Health, "poll", 1, Reason::Poll))
+        .call(&Call::own(Verb::Health, "poll", 1, CallReason::Poll))
         .await
         .output()
 }

@@ -10,8 +10,9 @@ use backlot_member::back_off;
 use backlot_member::config::{self, Values};
 use backlot_member::last_good::LastGood;
 use backlot_member::leadership::{Act, Facts, Leader, decide};
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{Exit, ReconfigureOutput};
 use backlot_standard::status::Blocked;
 use backlot_standard::tls::AppliedTls;
@@ -56,7 +57,7 @@ pub async fn lead(pilot: Rc<Pilot>) {
                     &[("error", &error)],
                 );
                 let blocked = Blocked {
-                    reason: "VerbFailed".to_owned(),
+                    reason: BlockReason::VerbFailed.to_string(),
                     message: error,
                 };
                 pilot.update(|state| state.blocked = Some(blocked));
@@ -114,7 +115,7 @@ async fn carry_out(pilot: &Rc<Pilot>, act: Act, leader: String) -> Result<(), St
         verb,
         &format!("{epoch}-{}", pilot.session_name()),
         1,
-        Reason::Restart,
+        CallReason::Restart,
     );
     call.founding = pilot.state.borrow().session.founding;
     let starts = pilot.state.borrow().session.starts;
@@ -230,7 +231,12 @@ async fn apply(pilot: &Rc<Pilot>, image: &Image, change: &Change) -> Result<(), 
         pilot.update_session(|session| session.reconfiguring = true);
         let purpose = format!("{}-{}", change.view, pilot.session_name());
         let outcome = pilot
-            .call(&Call::own(Verb::Reconfigure, &purpose, 1, Reason::Config))
+            .call(&Call::own(
+                Verb::Reconfigure,
+                &purpose,
+                1,
+                CallReason::Config,
+            ))
             .await;
         if outcome.is_cancelled() {
             return Ok(()); // It is called again.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backlot_election::{Input, MemberId, Order, Voters};
 use backlot_standard::operation::{Act, OperationRequest};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{Exit, VerbResult};
 use backlot_standard::verb::Verb;
 
@@ -69,7 +69,7 @@ async fn switch_over(pilot: &Rc<Pilot>, subject: Option<&str>) -> Result<(), Ref
     let has = |verb| pilot.image.as_ref().is_ok_and(|image| image.has(verb));
     if has(Verb::PreStop) && !has(Verb::Demote) {
         // The engine will be stopped, and that takes shorter afterwards. Writes go on meanwhile.
-        let call = Call::own(Verb::PreStop, "switchover", 1, Reason::Restart);
+        let call = Call::own(Verb::PreStop, "switchover", 1, CallReason::Restart);
         drop(pilot.call(&call).await);
     }
     let is_done = |state: &State| !state.leads;

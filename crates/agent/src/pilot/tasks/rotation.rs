@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backlot_member::back_off;
 use backlot_standard::layout;
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::rotation::{self, AppliedRotation, RotationView};
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
@@ -80,7 +80,12 @@ fn has_files(pilot: &Pilot, view: &RotationView) -> bool {
 
 /// Why the engine is not as the step wants it, if it is not.
 async fn call(pilot: &Pilot, step: &Due) -> Option<String> {
-    let mut call = Call::own(Verb::RotateSecret, &pilot.session_name(), 1, Reason::Config);
+    let mut call = Call::own(
+        Verb::RotateSecret,
+        &pilot.session_name(),
+        1,
+        CallReason::Config,
+    );
     call.params.extend([
         ("phase".to_owned(), json!(step.view.phase.as_ref()?)),
         ("names".to_owned(), json!(step.view.names)),

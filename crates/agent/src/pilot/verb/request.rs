@@ -9,7 +9,7 @@ use backlot_member::election;
 use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
 use backlot_standard::manifest::{Elections, Manifest};
-use backlot_standard::request::{Cluster, Intent, IntentRole, Reason, Request, VolumeHistory};
+use backlot_standard::request::{CallReason, Cluster, Intent, IntentRole, Request, VolumeHistory};
 use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, GroupView};
@@ -25,7 +25,7 @@ pub struct Call {
     /// 1 for the first call with this id.
     pub attempt: u32,
     /// Why.
-    pub reason: Reason,
+    pub reason: CallReason,
     /// The member acted on.
     pub subject: Option<String>,
     /// A peer to work through.
@@ -38,7 +38,7 @@ pub struct Call {
 
 impl Call {
     /// The agent's own call, without subject and parameters.
-    pub fn own(verb: Verb, purpose: &str, attempt: u32, reason: Reason) -> Self {
+    pub fn own(verb: Verb, purpose: &str, attempt: u32, reason: CallReason) -> Self {
         Self {
             verb,
             operation_id: format!("agent/{}/{purpose}", verb.name()),

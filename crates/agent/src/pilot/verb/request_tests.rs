@@ -183,7 +183,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
 
 #[test]
 fn the_environment_says_what_the_request_says() {
-    let mut call = Call::own(Verb::Forget, "x", 2, Reason::Leave);
+    let mut call = Call::own(Verb::Forget, "x", 2, CallReason::Leave);
     call.subject = Some("m-1".to_owned());
     call.params = serde_json::from_str(
         r#"{"oldValue": "v", "count": 3, "names": ["a", "b"], "deep": {"x": 1}}"#,
@@ -207,7 +207,7 @@ fn the_environment_says_what_the_request_says() {
 #[test]
 fn the_role_wanted_depends_on_who_elects_and_who_leads() {
     let role = |elections: &str, leader: Option<&str>, founded: bool| {
-        let call = Call::own(Verb::Promote, "x", 1, Reason::Restart);
+        let call = Call::own(Verb::Promote, "x", 1, CallReason::Restart);
         let request = request(&view(leader, founded), &manifest(elections), &call).unwrap();
         assert_eq!(request.params["epoch"], 4);
         (request.intent.role, request.intent.leader)
@@ -235,7 +235,7 @@ fn files_for_shells_are_lines() {
     let request = request(
         &view(None, true),
         &manifest("engine"),
-        &Call::own(Verb::Role, "poll", 1, Reason::Poll),
+        &Call::own(Verb::Role, "poll", 1, CallReason::Poll),
     )
     .unwrap();
     let text = environment::members(&request);
@@ -253,7 +253,7 @@ fn files_for_shells_are_lines() {
 
 #[test]
 fn founding_is_said_only_while_the_group_is_not_founded() {
-    let mut call = Call::own(Verb::Render, "x", 1, Reason::Create);
+    let mut call = Call::own(Verb::Render, "x", 1, CallReason::Create);
     call.founding = true;
     let manifest = manifest("engine");
     assert!(
@@ -293,7 +293,14 @@ fn a_member_that_the_view_does_not_know_gets_no_request() {
         memory_limit: 0,
         applied: None,
     };
-    assert!(build(&Call::own(Verb::Role, "x", 1, Reason::Poll), 5, &situation).is_none());
+    assert!(
+        build(
+            &Call::own(Verb::Role, "x", 1, CallReason::Poll),
+            5,
+            &situation
+        )
+        .is_none()
+    );
 }
 
 #[test]
@@ -315,7 +322,7 @@ fn an_engine_is_never_told_more_memory_than_its_container_has() {
             memory_limit,
             applied: None,
         };
-        let call = Call::own(Verb::Render, "x", 1, Reason::Restart);
+        let call = Call::own(Verb::Render, "x", 1, CallReason::Restart);
         let request = build(&call, 5, &situation).unwrap();
         assert_eq!(request.resources.memory_bytes, told);
     }

@@ -5,6 +5,7 @@ use std::thread::{self, sleep};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use backlot_api::Reason;
 use backlot_api::link::{LinkHalf, Phase};
 use backlot_standard::layout::RUN_DIR;
 use backlot_standard::link::{DIRECTORY, PASSWORD};
@@ -23,7 +24,12 @@ pub fn target_with_data(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     let has_begun = || (pair.status().decision).is_some_and(|it| it.phase != Phase::Proposed);
     pair.wait("the link is refused as NotEmpty", || {
-        has_begun() || pair.status().summary.starts_with("NotEmpty")
+        has_begun()
+            || pair
+                .status()
+                .conditions
+                .iter()
+                .any(|it| it.reason == Reason::NotEmpty)
     })?;
     ensure!(
         !has_begun(),

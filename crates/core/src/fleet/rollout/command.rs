@@ -1,5 +1,6 @@
 //! What a person tells a Rollout, on the command line or on the page.
 
+use backlot_api::Reason;
 use backlot_api::Rollout;
 use backlot_api::rollout::RolloutSpec;
 use serde::Deserialize;
@@ -37,9 +38,12 @@ impl Order {
             skip: vec![place.clone()],
             ..rollout.spec.clone()
         };
-        // A site whose Databases are not chosen yet is named in the summary, or has too many.
-        let is_awaited = status.summary.contains(&format!("site {place} "))
-            || status.summary.starts_with("RolloutRefused");
+        // The Databases of a site are unknown until it is reachable, or if it has too many.
+        let is_awaited = status.pending_sites.contains(place)
+            || status
+                .conditions
+                .iter()
+                .any(|it| it.reason == Reason::InvalidRollout);
         let is_known = is_awaited || status.targets.iter().any(|it| only_this.skips(&it.address));
         (!is_known).then(|| format!("this Rollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
     }

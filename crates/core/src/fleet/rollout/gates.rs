@@ -1,5 +1,6 @@
 //! What a Rollout waits for, as lists of checks. The reason that decides is the reason that is shown.
 
+use backlot_api::Reason;
 use backlot_api::rollout::{Hold, Phase, RolloutStatus, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -73,7 +74,7 @@ fn has_failed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
         "Roll back, retry, or skip it"
     };
     Some(stuck(
-        "Halted",
+        Reason::Halted,
         format!("{}. {ways}", why.trim_end_matches('.')),
     ))
 }
@@ -82,14 +83,14 @@ fn is_paused(scene: &Scene<'_>, _: &RolloutStatus) -> Option<Activity> {
     scene
         .spec
         .paused
-        .then(|| paused("Paused", "spec.paused is set"))
+        .then(|| paused(Reason::Paused, "spec.paused is set"))
 }
 
 fn window_is_closed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let opens = scene.closed_until?;
     some_are_left(scene, status)?;
     Some(paused(
-        "WindowClosed",
+        Reason::WaitingForMaintenanceWindow,
         format!("the window opens at {opens}"),
     ))
 }
@@ -107,9 +108,9 @@ fn is_at_work(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     };
     let what = format!("wave {}: {one}{more}", status.wave);
     Some(if scene.spec.rollback {
-        working("RollingBack", what)
+        working(Reason::RollingBack, what)
     } else {
-        working("Updating", what)
+        working(Reason::Updating, what)
     })
 }
 
@@ -124,7 +125,7 @@ fn is_in_doubt(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let doubted = held.find(|it| {
         are_canaries || it.hold == Some(Hold::Unwell) || it.retried && it.phase == Phase::Updating
     })?;
-    Some(working("HeldUp", why(doubted)))
+    Some(working(Reason::Blocked, why(doubted)))
 }
 
 /// Whether none but canaries have had their turn.
@@ -144,7 +145,7 @@ fn soaks(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
         .checked_add(scene.soak)
         .ok()?;
     let what = format!("those that were changed must stay well until {until:.0}");
-    (until > scene.fleet.now).then(|| working("Soaking", what))
+    (until > scene.fleet.now).then(|| working(Reason::Soaking, what))
 }
 
 fn awaits_promotion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
@@ -152,7 +153,7 @@ fn awaits_promotion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activit
     let waits = scene.spec.canaries.pause_after
         && !scene.spec.rollback
         && canaries_missing(scene, status) == 0;
-    waits.then(|| paused("CanariesDone", "the others wait until you promote it"))
+    waits.then(|| paused(Reason::CanariesDone, "the others wait until you promote it"))
 }
 
 fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
@@ -170,14 +171,14 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
         .filter(|it| !lacks_canary || may_be_canary(scene, it));
     Some(
         if first.phase == Phase::Refused && next.all(|it| it.phase == Phase::Refused) {
-            stuck("Refused", format!("{count}; {}", why(first)))
+            stuck(Reason::Refused, format!("{count}; {}", why(first)))
         } else if lacks_canary {
             working(
-                "HeldUp",
+                Reason::Blocked,
                 format!("{count}, and none with spec.canaries.matchLabels can begin"),
             )
         } else {
-            working("HeldUp", format!("{count}; {}", why(first)))
+            working(Reason::Blocked, format!("{count}; {}", why(first)))
         },
     )
 }
@@ -185,8 +186,8 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
 fn some_are_unseen(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let unseen = scene
         .in_phase(status, Phase::Done)
-        .find(|it| it.hold == Some(Hold::SiteAway))?;
-    Some(working("HeldUp", why(unseen)))
+        .find(|it| it.hold == Some(Hold::SiteUnreachable))?;
+    Some(working(Reason::Blocked, why(unseen)))
 }
 
 fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
@@ -197,7 +198,7 @@ fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity
         "is not among kubectl get fleetsites"
     };
     Some(working(
-        "HeldUp",
+        Reason::Blocked,
         format!("site {site} {state}, so its Databases are not known. Wait, or skip it"),
     ))
 }
@@ -206,5 +207,5 @@ fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity
 fn nothing_is_selected(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     let why =
         "spec.selector matches no Database; see kubectl backlot fleet, and create the Rollout anew";
-    (status.targets.is_empty() && !scene.spec.rollback).then(|| stuck("NothingSelected", why))
+    (status.targets.is_empty() && !scene.spec.rollback).then(|| stuck(Reason::NothingSelected, why))
 }

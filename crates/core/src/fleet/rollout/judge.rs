@@ -11,8 +11,10 @@
 //!
 //! Messages do not follow a Database's every step, since each new one writes the whole status.
 
+use backlot_api::Reason;
 use backlot_api::fleet::{FleetDatabase, Health};
 use backlot_api::labels;
+use backlot_api::reason::has_reason;
 use backlot_api::rollout::{Hold, Phase, Target};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -20,7 +22,7 @@ use kube::ResourceExt as _;
 
 use super::scene::{Scene, has_labels};
 use crate::gates;
-use crate::reason::{MEMBERS_RETURN, NEEDS_A_PERSON, SETTING_KEPT};
+use crate::reason::NEEDS_A_PERSON;
 
 /// How long one may be unwell without halting all: nodes are drained amid rollouts, too. No wave begins meanwhile.
 const GRACE: SignedDuration = SignedDuration::from_mins(2);
@@ -65,7 +67,7 @@ fn away(target: &mut Target) {
     if target.hold == Some(Hold::Unwell) {
         target.hold_for(Hold::Unwell, "it was not well when its site went away");
     } else if target.phase != Phase::Refused {
-        target.hold_for(Hold::SiteAway, "its site is away");
+        target.hold_for(Hold::SiteUnreachable, "its site is away");
     }
 }
 
@@ -121,7 +123,7 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
     let state = database.state();
     match state.health {
         Health::Ready => {
-            if let Some(why) = kept_setting(scene, database) {
+            if let Some(why) = unapplied_setting(scene, database) {
                 target.generation = database.metadata.generation;
                 // The rest of the edit is in force, and must not go on to others unwatched.
                 let phase = if scene.spec.rollback {
@@ -129,7 +131,7 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
                 } else {
                     Phase::Failed
                 };
-                return target.end(phase, why);
+                return target.end(phase, &why);
             }
             target.enter(Phase::Done);
             done(scene, target, database);
@@ -152,23 +154,18 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
 }
 
 /// A Database is Ready also while its operator keeps a setting that cannot be lowered.
-fn kept_setting<'a>(scene: &Scene<'_>, database: &'a FleetDatabase) -> Option<&'a str> {
-    let kept = database
-        .condition("Progressing")
-        .filter(|it| it.reason == SETTING_KEPT)?;
-    let key = kept.message.split(' ').next()?;
-    scene
-        .spec
-        .change
-        .config
-        .contains_key(key)
-        .then_some(&kept.message)
+fn unapplied_setting(scene: &Scene<'_>, database: &FleetDatabase) -> Option<String> {
+    let mut keys = database.state().unapplied_settings.iter();
+    let key = keys.find(|key| scene.spec.change.config.contains_key(*key))?;
+    Some(format!(
+        "{key} keeps its value because the engine cannot lower it"
+    ))
 }
 
 fn is_stuck(scene: &Scene<'_>, target: &Target, database: &FleetDatabase) -> bool {
     let obstacle = database
         .condition("Degraded")
-        .filter(|it| it.status == "True" && NEEDS_A_PERSON.contains(&&*it.reason));
+        .filter(|it| it.status == "True" && has_reason(it, &NEEDS_A_PERSON));
     let since = obstacle
         .zip(target.since.as_ref())
         .map(|(it, turn)| it.last_transition_time.0.max(turn.0));
@@ -221,7 +218,7 @@ fn harm<'a>(target: &Target, database: &'a FleetDatabase) -> Option<&'a str> {
     let state = database.state();
     let member_returns = database
         .condition("Progressing")
-        .is_some_and(|it| it.reason == MEMBERS_RETURN);
+        .is_some_and(|it| it.reason == Reason::MembersRecovering);
     if member_returns || [Health::Unavailable, Health::Degraded].contains(&state.health) {
         return Some(&state.summary);
     }

@@ -11,6 +11,7 @@ mod scene;
 mod status;
 mod wave;
 
+use backlot_api::Reason;
 use backlot_api::fleet::Address;
 use backlot_api::rollout::{Phase, RolloutStatus, Target};
 use backlot_api::{Rollout, labels};
@@ -76,6 +77,7 @@ impl Step {
         if let Err(refused) = enrol(scene, status) {
             return Some(refused);
         }
+        status.pending_sites = scene.awaited_sites(status);
         let may_edit = gates::against_edits(scene, status).is_none();
         for target in status.targets.iter_mut().filter(|it| scene.counts(it)) {
             judge::judge(scene, target, may_edit);
@@ -188,7 +190,7 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
         let why = format!(
             "spec.selector: more than {MOST_TARGETS} Databases. Skip a site or a namespace, and give it a Rollout of its own"
         );
-        return Err(stuck("RolloutRefused", why));
+        return Err(stuck(Reason::InvalidRollout, why));
     }
     status.targets.extend(targets);
     status.sites.extend(sites);

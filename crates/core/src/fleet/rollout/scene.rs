@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use backlot_api::Reason;
 use backlot_api::fleet::{Address, FleetDatabase, Health};
 use backlot_api::rollout::{Before, Phase, RolloutSpec, RolloutStatus, Target};
 use backlot_api::{Rollout, labels};
@@ -64,8 +65,9 @@ pub(super) struct Scene<'a> {
 impl<'a> Scene<'a> {
     pub fn new(rollout: &'a Rollout, fleet: &'a Fleet) -> Result<Self, Activity> {
         let spec = &rollout.spec;
-        let refused =
-            |field: &'static str| move |why| stuck("RolloutRefused", format!("spec.{field}{why}"));
+        let refused = |field: &'static str| {
+            move |why| stuck(Reason::InvalidRollout, format!("spec.{field}{why}"))
+        };
         let soak = calendar::duration(&spec.soak, "0s", "30d").map_err(refused("soak: "))?;
         let timeout =
             calendar::duration(&spec.timeout, "10s", "30d").map_err(refused("timeout: "))?;

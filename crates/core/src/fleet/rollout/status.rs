@@ -1,5 +1,6 @@
 //! What a Rollout's status tells people.
 
+use backlot_api::Reason;
 use backlot_api::Rollout;
 use backlot_api::rollout::{Phase, RolloutStatus};
 use jiff::Timestamp;
@@ -31,9 +32,9 @@ pub(super) fn write(
         .as_ref()
         .is_some_and(|it| it.kind == ActivityKind::Stuck);
     let end = if status.rolling_back {
-        "RolledBack"
+        Reason::RolledBack
     } else {
-        "RolledOut"
+        Reason::RolledOut
     };
     let (reason, message) = activity.map_or((end, result), |it| (it.reason, it.message));
     status.summary = truncate(&format!("{reason}: {message}"));

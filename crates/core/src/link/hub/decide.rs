@@ -9,6 +9,7 @@
 //!
 //! That is a mirror's. The other families go from `Proposed` to `Joined`, and each site does the rest.
 
+use backlot_api::Reason;
 use backlot_api::link::{Decision, Family, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -147,7 +148,7 @@ fn conclude(scene: &mut Scene<'_>) {
 /// Whether `spec.writer` can be made to take writes without the other's help, and needs that.
 pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let (side, decision) = (scene.link.spec.writer, &scene.decision);
-    let refuse = |why| Err(scene.obstacle(side, "ForceRefused", why));
+    let refuse = |why| Err(scene.obstacle(side, Reason::ForceRefused, why));
     let told = &scene.half(side)?.spec.decision;
     let status = scene.heard(side)?;
     let newest = if told.epoch >= decision.epoch {
@@ -180,7 +181,7 @@ pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
     {
         return Err(scene.obstacle(
             writer.other(),
-            "ReseedRefused",
+            Reason::ReseedRefused,
             "it is no mirror, or spec.writer names it",
         ));
     }
@@ -190,7 +191,7 @@ pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
     }
     Err(scene.obstacle(
         writer.other(),
-        "MembersNotReady",
+        Reason::MembersNotReady,
         "a reseed needs every member",
     ))
 }

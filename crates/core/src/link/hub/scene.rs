@@ -1,5 +1,6 @@
 //! What the hub knows when it looks at a link, and what of that it may believe.
 
+use backlot_api::Reason;
 use backlot_api::link::{
     DatabaseLink, DatabaseLinkStatus, Decision, Family, Flow, Lag, LinkHalf, LinkHalfStatus, Phase,
     Side,
@@ -17,7 +18,7 @@ const FRESH: SignedDuration = SignedDuration::from_mins(3);
 const FORGOTTEN: u64 = 1_000_000;
 
 /// Reason and message.
-pub(super) type Obstacle = (String, String);
+pub(super) type Obstacle = (Reason, String);
 
 pub(super) struct Scene<'a> {
     pub(super) now: Timestamp,
@@ -52,20 +53,17 @@ impl<'a> Scene<'a> {
     pub(super) fn obstacle(
         &self,
         side: Side,
-        reason: &str,
+        reason: Reason,
         why: impl std::fmt::Display,
     ) -> Obstacle {
-        (
-            reason.to_owned(),
-            format!("{}: {why}", self.link.spec.at(side)),
-        )
+        (reason, format!("{}: {why}", self.link.spec.at(side)))
     }
 
     /// A half of this link.
     pub(super) fn half(&self, side: Side) -> Result<&'a LinkHalf, Obstacle> {
         match &self.halves[side.index()] {
             Observed::Known(half) if half.spec.decision.epoch > self.decision.epoch + FORGOTTEN => {
-                Err(self.obstacle(side, "OtherEpoch", "no hub has made its epoch"))
+                Err(self.obstacle(side, Reason::EpochMismatch, "no hub has made its epoch"))
             }
             Observed::Known(half)
                 if self.link.metadata.uid.as_ref() == Some(&half.spec.link_uid) =>
@@ -81,17 +79,19 @@ impl<'a> Scene<'a> {
                 } else {
                     format!("it has the LinkHalf of another link, {other}")
                 };
-                Err(self.obstacle(side, "AlreadyLinked", why))
+                Err(self.obstacle(side, Reason::AlreadyLinked, why))
             }
-            Observed::Absent => Err(self.obstacle(side, "WaitsForSite", "it has no LinkHalf yet")),
-            Observed::Unknown(why) => Err(self.obstacle(side, "SiteAway", why)),
+            Observed::Absent => {
+                Err(self.obstacle(side, Reason::WaitingForSite, "it has no LinkHalf yet"))
+            }
+            Observed::Unknown(why) => Err(self.obstacle(side, Reason::SiteUnreachable, why)),
         }
     }
 
     /// What the very Database that was linked says of itself, in whichever epoch.
     pub(super) fn heard(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
         if self.half(side)?.metadata.deletion_timestamp.is_some() {
-            return Err(self.obstacle(side, "Released", "its LinkHalf is being deleted"));
+            return Err(self.obstacle(side, Reason::Released, "its LinkHalf is being deleted"));
         }
         let is_fresh = |it: &&LinkHalfStatus| {
             it.observed_at
@@ -99,13 +99,14 @@ impl<'a> Scene<'a> {
                 .is_some_and(|at| self.now.duration_since(at.0) < FRESH)
         };
         let status = self.half(side)?.status.as_ref().filter(is_fresh);
-        let status = status
-            .ok_or_else(|| self.obstacle(side, "WaitsForSite", "its operator does not answer"))?;
+        let status = status.ok_or_else(|| {
+            self.obstacle(side, Reason::WaitingForSite, "its operator does not answer")
+        })?;
         match (&status.identity, self.status.identities.get(side.index())) {
             (None, _) => Err(self.complaint(side, status)),
             (Some(told), Some(pinned)) if told != pinned => Err(self.obstacle(
                 side,
-                "Replaced",
+                Reason::Replaced,
                 "it is not the Database that was linked. Force or release the one with the data, then link anew from that",
             )),
             _ => Ok(status),
@@ -123,7 +124,7 @@ impl<'a> Scene<'a> {
         }
         Err(self.obstacle(
             side,
-            "WaitsForSite",
+            Reason::WaitingForSite,
             format!("it has not taken up epoch {epoch}"),
         ))
     }
@@ -141,8 +142,10 @@ impl<'a> Scene<'a> {
 
     fn complaint(&self, side: Side, status: &LinkHalfStatus) -> Obstacle {
         let said = status.conditions.first();
-        let (reason, why) = said.map_or(("WaitsForSite", ""), |it| (&it.reason, &it.message));
-        self.obstacle(side, &reason.chars().take(40).collect::<String>(), why)
+        let (reason, why) = said.map_or((Reason::WaitingForSite, ""), |it| {
+            (Reason::of(it), &it.message)
+        });
+        self.obstacle(side, reason, why)
     }
 
     /// Whether both are well and of one kind.
@@ -153,7 +156,7 @@ impl<'a> Scene<'a> {
         if source == target {
             Ok(())
         } else {
-            Err(self.obstacle(Side::Target, "Incompatible", why))
+            Err(self.obstacle(Side::Target, Reason::Incompatible, why))
         }
     }
 
@@ -167,7 +170,7 @@ impl<'a> Scene<'a> {
         {
             let (said, consent) = (self.complaint(side, status).1, self.consent());
             return Err((
-                "Diverged".to_owned(),
+                Reason::Diverged,
                 format!("{said}. To replace its data, set spec.reseed: {consent}"),
             ));
         }
@@ -175,7 +178,7 @@ impl<'a> Scene<'a> {
         let status = self.applied(side)?;
         match status.flow.unwrap_or(Flow::Connecting) {
             Flow::Replicating => Ok(status),
-            flow => Err((format!("{flow:?}"), self.complaint(side, status).1)),
+            flow => Err((flow.into(), self.complaint(side, status).1)),
         }
     }
 
@@ -186,14 +189,14 @@ impl<'a> Scene<'a> {
             && self.applied(Side::Source).is_ok()
             && let Some(flow @ (Flow::Connecting | Flow::Diverged)) = status.flow
         {
-            return Err((format!("{flow:?}"), self.complaint(Side::Target, status).1));
+            return Err((flow.into(), self.complaint(Side::Target, status).1));
         }
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
         let is_left = self.link.spec.family == Family::Stretch && source.flow.is_none();
         for (side, status) in [(Side::Target, target), (Side::Source, source)] {
             let flow = status.flow.unwrap_or(Flow::Connecting);
             if flow != Flow::Replicating && !(is_left && side == Side::Source) {
-                return Err((format!("{flow:?}"), self.complaint(side, status).1));
+                return Err((flow.into(), self.complaint(side, status).1));
             }
         }
         Ok(())
@@ -218,12 +221,12 @@ impl<'a> Scene<'a> {
             && self.status.abandoned_generation == self.link.metadata.generation
         {
             let why = "not every member of both had confirmed all data in time. Set spec.writer back; then try again, maybe with more spec.timeoutSeconds";
-            return Err(self.obstacle(mirror, "SwitchoverAbandoned", why));
+            return Err(self.obstacle(mirror, Reason::SwitchoverAbandoned, why));
         }
         self.compatible()?;
         if self.current(mirror.other())?.log_behind {
             let why = "as a mirror it would drop log that is in no store. Mend that, or turn logArchive off";
-            return Err(self.obstacle(mirror.other(), "LogBehind", why));
+            return Err(self.obstacle(mirror.other(), Reason::LogArchiveLagging, why));
         }
         if let Some(side) = Side::BOTH
             .into_iter()
@@ -231,7 +234,7 @@ impl<'a> Scene<'a> {
         {
             return Err(self.obstacle(
                 side,
-                "NotGranted",
+                Reason::NotGranted,
                 "a switchover needs send and receive in its LinkGrant",
             ));
         }
@@ -242,7 +245,7 @@ impl<'a> Scene<'a> {
         }
         Err(self.obstacle(
             mirror,
-            "Lagging",
+            Reason::Lagging,
             format!(
                 "its lag is {lag}, and spec.maxLagSeconds {}",
                 spec.max_lag_seconds
@@ -269,7 +272,8 @@ impl<'a> Scene<'a> {
 
     /// Whether a person has deleted a side's half, for all that its site shows: then it takes writes.
     pub(super) fn may_be_released(&self, side: Side) -> bool {
-        let says_so = |it: &LinkHalfStatus| it.conditions.iter().any(|it| it.reason == "Released");
+        let says_so =
+            |it: &LinkHalfStatus| it.conditions.iter().any(|it| it.reason == Reason::Released);
         match &self.halves[side.index()] {
             Observed::Known(half) => {
                 self.half(side).is_err()

@@ -1,5 +1,6 @@
 //! What a link's status says.
 
+use backlot_api::Reason;
 use backlot_api::link::{DatabaseLinkStatus, Family, Flow, Lag, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 
@@ -16,17 +17,21 @@ const SWITCHOVER: SignedDuration = SignedDuration::from_secs(10);
 pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
     let (ready, risk) = (ready(scene), split_brain(scene));
     let is_ready = ready.is_ok();
-    let (reason, message) =
-        ready.map_or_else(|it| it, |message| ("Replicating".to_owned(), message));
+    let (reason, message) = ready.map_or_else(|it| it, |message| (Reason::Replicating, message));
     // Parts of it are the words of a site.
-    let [reason, message] = [reason, message].map(|it| it.replace(char::is_control, " "));
+    let message = message.replace(char::is_control, " ");
     let (family, generation) = (scene.link.spec.family, scene.link.metadata.generation);
     let (safe, how) = match family {
-        Family::Mirror => ("OneWriter", "at most one takes writes to the link's data"),
-        Family::Stretch | Family::Peer => ("BothWrite", "both are meant to take writes"),
+        Family::Mirror => (
+            Reason::SingleWriter,
+            "at most one takes writes to the link's data",
+        ),
+        Family::Stretch | Family::Peer => {
+            (Reason::MultipleWriters, "both are meant to take writes")
+        }
     };
     let risk = match risk {
-        Some(why) => verdict("SplitBrainRisk", true, "NotFenced", why),
+        Some(why) => verdict("SplitBrainRisk", true, Reason::NotFenced, why),
         None => verdict("SplitBrainRisk", false, safe, how),
     };
     let verdicts = vec![verdict("Ready", is_ready, reason, message), risk];
@@ -65,7 +70,8 @@ fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     let is_new = scene.now.duration_since(scene.decision.since.0) < STEP;
     let other = scene.link.spec.writer.other();
     let is_well = scene.applied(other).is_ok() || scene.heard(other).is_ok_and(|it| it.available);
-    let is_stuck = ["SiteAway", "HubBehind"].contains(&&*reason) || !is_new && !is_well;
+    let is_stuck =
+        [Reason::SiteUnreachable, Reason::HubOutdated].contains(&reason) || !is_new && !is_well;
     if !is_stuck || may_force(scene).is_err() {
         return (reason, why);
     }
@@ -81,7 +87,7 @@ fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     let is_left_alone = scene
         .current(Side::Target)
         .is_ok_and(|it| it.whole && !matches!(it.flow, Some(Flow::Replicating | Flow::CatchingUp)));
-    if spec.family != Family::Stretch || reason != "SiteAway" || !is_left_alone {
+    if spec.family != Family::Stretch || reason != Reason::SiteUnreachable || !is_left_alone {
         return (reason, why);
     }
     let how = format!(
@@ -99,7 +105,10 @@ fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
     }
     if let Some(side) = scene.ahead() {
         let why = "it knows a later decision than the hub, which waits until both sites say the same; only deleting a LinkGrant stops the data meanwhile";
-        return Err(with_way_out(scene, scene.obstacle(side, "HubBehind", why)));
+        return Err(with_way_out(
+            scene,
+            scene.obstacle(side, Reason::HubOutdated, why),
+        ));
     }
     if scene.is_consent(spec.reseed.as_ref()) {
         may_reseed(scene)?;
@@ -110,28 +119,31 @@ fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
 fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
     let (spec, writer, consent) = (&scene.link.spec, scene.decision.writer, scene.consent());
     let (from, to) = (spec.at(writer), spec.at(writer.other()));
-    let not = |reason: &str, why: String| Err((reason.to_owned(), why));
+    let not = |reason: Reason, why: String| Err((reason, why));
     let or_force = |it| with_way_out(scene, it);
     let lag = scene.lag().cloned().unwrap_or_default();
     let well = |way| format!("{from} {way} {to}, lag {lag}");
     check_orders(scene)?;
     match scene.decision.phase {
         Phase::Proposed if spec.writer != writer => not(
-            "NotBegun",
+            Reason::NotStarted,
             "set spec.writer back, or make the link anew".to_owned(),
         ),
         Phase::Proposed => scene
             .compatible()
-            .and(not("NotBegun", "both are fit".to_owned())),
+            .and(not(Reason::NotStarted, "both are fit".to_owned())),
         Phase::Seeding => scene
             .flowing()
-            .and(not("Seeding", format!("{to} has its copy"))),
+            .and(not(Reason::Seeding, format!("{to} has its copy"))),
         Phase::Ended => {
-            let away = Side::BOTH
-                .into_iter()
-                .find_map(|it| scene.half(it).err().filter(|it| it.0 == "SiteAway"));
+            let away = Side::BOTH.into_iter().find_map(|it| {
+                scene
+                    .half(it)
+                    .err()
+                    .filter(|it| it.0 == Reason::SiteUnreachable)
+            });
             not(
-                "LinkEnded",
+                Reason::LinkDeleted,
                 format!(
                     "it goes when both sites were told{}",
                     away.map(|it| format!("; {}", it.1)).unwrap_or_default()
@@ -143,18 +155,18 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
                 .into_iter()
                 .try_for_each(|it| scene.heard(it).map(drop))
                 .map_err(or_force)?;
-            not("SwitchingOver", format!("{from} {}", progress(scene)))
+            not(Reason::SwitchingOver, format!("{from} {}", progress(scene)))
         }
         Phase::Forced => {
             scene.applied(writer).map_err(or_force)?;
             let other = split_brain(scene).unwrap_or_else(|| {
                 format!("{to} is fenced. Save what only it has, then set spec.reseed: {consent}")
             });
-            not("NeedsReseed", format!("{from} takes writes; {other}"))
+            not(Reason::NeedsReseed, format!("{from} takes writes; {other}"))
         }
         Phase::Mirroring if spec.writer != writer => {
             scene.may_switch().map_err(or_force)?;
-            not("SwitchingOver", format!("{from} is to be fenced"))
+            not(Reason::SwitchingOver, format!("{from} is to be fenced"))
         }
         Phase::Mirroring => scene.flowing().map_err(or_force).map(|_| well("to")),
         Phase::Joined => scene
@@ -186,7 +198,7 @@ fn split_brain(scene: &Scene<'_>) -> Option<String> {
     let has_left = |side| {
         scene
             .heard(side)
-            .is_err_and(|it| ["Released", "Replaced"].contains(&&*it.0))
+            .is_err_and(|it| [Reason::Released, Reason::Replaced].contains(&it.0))
     };
     let was_at_risk = scene.status.is("SplitBrainRisk");
     let is_just_forced =

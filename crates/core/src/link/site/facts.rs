@@ -1,5 +1,6 @@
 //! What a site knows when it looks at a half.
 
+use backlot_api::Reason;
 use backlot_api::link::{Family, LinkGrantSpec, LinkHalf, LinkHalfSpec};
 use backlot_standard::backup::LogState;
 use backlot_standard::changes::line;
@@ -16,7 +17,7 @@ use crate::wanted::Wanted;
 use crate::{cluster, origin};
 
 /// Reason and message.
-pub(super) type Refusal = (&'static str, String);
+pub(super) type Refusal = (Reason, String);
 
 /// Everything that a step depends on.
 #[derive(Clone, Copy)]
@@ -166,13 +167,13 @@ impl End {
                 .or(other.as_ref())
                 .map_or("Restore its backups at the other site", |it| it);
             return Err((
-                "Unsupported",
+                Reason::Unsupported,
                 format!("spec.family: this image of {engine} has no {family:?}. {instead}"),
             ));
         };
         if offer.selects.is_none() && !half.include.is_empty() {
             return Err((
-                "Unsupported",
+                Reason::Unsupported,
                 format!(
                     "spec.include: {engine} replicates all or nothing. Make the link without it"
                 ),
@@ -276,7 +277,7 @@ impl<'a> Facts<'a> {
             &half.peer,
         );
         Err((
-            "NotGranted",
+            Reason::NotGranted,
             format!(
                 "its owner must write a LinkGrant named {name}, with the peer {peer} and {right}: true"
             ),

@@ -8,6 +8,7 @@ mod mirror;
 mod report;
 mod role;
 
+use backlot_api::Reason;
 use backlot_api::link::{LinkHalfStatus, Phase};
 
 use crate::link_record::{Keys, LinkRecord};
@@ -41,7 +42,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
         (Some(end), Some(record), _) => Ok(role::advance(facts, end, record)),
         (Some(end), ..) if end.is_record_unreadable => {
             let why = "its Secret's record of the link cannot be read; the Database's status says what to do";
-            return tell(facts, Err(("SecretUnreadable", why.to_owned())));
+            return tell(facts, Err((Reason::SecretUnreadable, why.to_owned())));
         }
         _ => begin(facts),
     };
@@ -61,7 +62,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
     }
     let own = next.and_then(|it| {
         let other = (
-            "AlreadyLinked",
+            Reason::AlreadyLinked,
             format!(
                 "it is part of the link {}, and can have only one",
                 it.half.link
@@ -89,29 +90,29 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     let record = facts.end.and_then(|it| it.record.as_ref());
     if record.is_some_and(|it| it.half.link_uid == half.link_uid) {
         return refuse(
-            "Released",
+            Reason::Released,
             "its LinkHalf was deleted, so it has left the link and takes writes. Delete the link",
         );
     }
     facts.check_grant(half)?;
     let Some(end) = facts.end else {
-        return refuse("DatabaseNotFound", "no Database of this name runs");
+        return refuse(Reason::DatabaseNotFound, "no Database of this name runs");
     };
     if half.decision.phase != Phase::Proposed {
         return refuse(
-            "Replaced",
+            Reason::Replaced,
             "it is not the Database that was linked, or has lost its Secret. Force or release the one with the data, then link anew from that",
         );
     }
     end.offer(half)?;
     if end.is_held() {
         return refuse(
-            "AlreadyLinked",
+            Reason::AlreadyLinked,
             "members are still held by an earlier link. To release them, delete this LinkHalf",
         );
     }
     match end.unfit {
-        Some(why) => refuse("DatabaseNotReady", why),
+        Some(why) => refuse(Reason::DatabaseNotReady, why),
         None => Ok(LinkRecord::new(
             half,
             end.serial(facts.now),

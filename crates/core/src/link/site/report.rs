@@ -1,5 +1,6 @@
 //! The status of a half. The hub moves writes on its word, so a token is told only when every member stands for it.
 
+use backlot_api::Reason;
 use backlot_api::link::{Family, Flow, Identity, Lag, LinkHalfStatus, LinkRole, Phase};
 use backlot_standard::link::{Link, LinkOutput, is_token};
 use jiff::SignedDuration;
@@ -17,13 +18,13 @@ pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Lin
     let before = facts.half.status.clone().unwrap_or_default();
     let mut status = LinkHalfStatus::default();
     let outcome = own.and_then(|record| {
-        let end = facts.end.ok_or(("DatabaseNotFound", String::new()))?;
+        let end = facts.end.ok_or((Reason::DatabaseNotFound, String::new()))?;
         status = observed(facts, end, &record);
         check_spec(facts, end, &record)?;
         check_members(end, &record)
     });
     let applied = match outcome {
-        Ok(message) => verdict("Applied", true, "Applied", message),
+        Ok(message) => verdict("Applied", true, Reason::Applied, message),
         Err((reason, message)) => verdict("Applied", false, reason, message),
     };
     status.conditions = conditions(
@@ -106,7 +107,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
     let (half, grant) = (&record.half, facts.grant_for(&record.half));
     if half.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
-            "LinkEnded",
+            Reason::LinkDeleted,
             "the link is deleted. To let this copy take writes, delete this LinkHalf".to_owned(),
         ));
     }
@@ -114,14 +115,14 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
     if half.decision != facts.half.spec.decision {
         let (told, kept) = (facts.half.spec.decision.epoch, half.decision.epoch);
         return Err((
-            "OtherEpoch",
+            Reason::EpochMismatch,
             format!(
                 "epoch {told} of its LinkHalf does not follow from epoch {kept}, which it keeps"
             ),
         ));
     }
     if let Some(why) = grant.and_then(|it| door::why_not(it.door.as_ref()?, &end.policy)) {
-        return Err(("DoorRefused", format!("its LinkGrant, {why}")));
+        return Err((Reason::InvalidEndpoint, format!("its LinkGrant, {why}")));
     }
     let worker = end
         .offer(half)?
@@ -132,18 +133,18 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         worker.filter(|worker| end.members.iter().all(|it| it.component != **worker))
     {
         return Err((
-            "WorkerMissing",
+            Reason::WorkerMissing,
             format!(
                 "set spec.components.{worker}.members of the Database to 1: that member copies"
             ),
         ));
     }
     if let Some(why) = end.unfit {
-        return Err(("DatabaseNotReady", why.to_owned()));
+        return Err((Reason::DatabaseNotReady, why.to_owned()));
     }
     if record.door.is_some() && end.addresses.is_empty() {
         return Err((
-            "DoorPending",
+            Reason::EndpointPending,
             "its door has no address yet; if this lasts, see the events of its Services".to_owned(),
         ));
     }
@@ -170,7 +171,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
         .filter(|_| role == LinkRole::Seeding)
     {
         return Err((
-            "Seeding",
+            Reason::Seeding,
             match &seed.member {
                 Some(member) => format!("{member} copies the peer's data{any_words}"),
                 None => format!(
@@ -187,7 +188,7 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
     {
         let said = words(late).unwrap_or_default();
         return Err((
-            "MembersNotReady",
+            Reason::MembersNotReady,
             format!("{} is not yet ready as {role:?}{said}", late.name),
         ));
     }
@@ -195,13 +196,13 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
         return match end.says(link, |it| it.empty) {
             Some(true) => Ok("it is empty".to_owned()),
             Some(false) => Err((
-                "NotEmpty",
+                Reason::NotEmpty,
                 format!(
                     "a link replaces no data that clients have made; use a new Database, with new volumes{any_words}"
                 ),
             )),
             None => Err((
-                "MembersNotReady",
+                Reason::MembersNotReady,
                 format!("no member has said that it is empty{any_words}"),
             )),
         };

@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Working WaitsForMembers: who leads is decided when a member answers: it may have the newest data'
+- 'Working WaitingForMembers: who leads is decided when a member answers: it may have the newest data'
 writes:
 - apply Secret orders-binding
 - create Claim orders-0

@@ -6,7 +6,7 @@ records:
 - 'Join orders-0: asks nobody yet for -'
 - 'Join orders-2: asks nobody yet for -'
 activities:
-- 'Working WaitsForMembers: who leads is decided when orders-0 answers: it may have the newest data'
+- 'Working WaitingForMembers: who leads is decided when orders-0 answers: it may have the newest data'
 writes:
 - apply Secret orders-binding
 - create Pod orders-0

@@ -1,7 +1,7 @@
 refused:
-- 'MembersRefused: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
-- 'SettingRefused: spec.config.max-conections: unknown setting. Did you mean max-connections?'
-- 'DurabilityRefused: spec.durability: Async refused: acme-quorum offers Quorum'
+- 'InvalidMemberCount: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
+- 'InvalidSetting: spec.config.max-conections: unknown setting. Did you mean max-connections?'
+- 'InvalidDurability: spec.durability: Async refused: acme-quorum offers Quorum'
 records:
 - 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
 - orders-0 joined incarnation inc-0 engineId e-0

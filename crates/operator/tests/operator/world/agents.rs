@@ -11,7 +11,7 @@ use backlot_kubeio::cache::Key;
 use backlot_operator::agents::{Access, Agents};
 use backlot_operator::connection::CallError;
 use backlot_standard::operation::{OperationReport, OperationRequest};
-use backlot_standard::request::Reason;
+use backlot_standard::request::CallReason;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::view::SignedView;
 use backlot_testkit::fake_agent::{AgentError, FakeMembers};
@@ -196,7 +196,7 @@ impl Agents for MemoryAgents {
         member: &str,
         request: &OperationRequest,
     ) -> Result<OperationReport, CallError> {
-        let is_act = request.reason != Reason::Poll;
+        let is_act = request.reason != CallReason::Poll;
         let id = if is_act { &*request.id } else { "" };
         let question = format!("{key} {member} {id} {:?} {:?}", request.act, request.params);
         let owed = self.state().late.get(&question).cloned();

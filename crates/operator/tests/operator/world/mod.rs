@@ -392,6 +392,7 @@ fn make_class(server: &ApiServer, image: &FakeImage) {
         .edit_status::<DatabaseClass>("", "fake", |class| {
             let status = class.status.get_or_insert_default();
             status.versions = vec![InspectedVersion {
+                required_standard: None,
                 version: "1".to_owned(),
                 image: reference.to_owned(),
                 pinned_image: Some(format!("registry.example/fake@sha256:{}", "0".repeat(64))),
