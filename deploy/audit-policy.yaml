@@ -8,7 +8,7 @@ rules:
     verbs: [create, update, patch, delete, deletecollection]
     resources:
       - group: backlot.dev
-        resources: [accounts, backups, backupstores, databaseclasses, databaselinks, databaseobjects, databases, databases/scale, linkgrants, linkhalves, operations]
+        resources: [databaseaccounts, databasebackups, backupstores, databaseclasses, databaselinks, databaseobjects, databases, databases/scale, linkgrants, localdatabaselinks, databaseoperations]
   # Who read or changed a Secret or entered a pod, and never the content. Nodes read Secrets for their pods.
   - level: None
     userGroups: [system:nodes]

@@ -1,9 +1,9 @@
-apiVersion: backlot.dev/v1alpha1
+apiVersion: backlot.dev/v1beta1
 kind: Database
 metadata:
   name: orders
 spec:
-  class: postgresql
+  className: postgresql
   members: 3
-  resources: {memory: 300Mi}
+  resources: {limits: {memory: 300Mi}}
   storage: {size: 1Gi}

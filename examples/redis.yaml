@@ -1,9 +1,9 @@
-apiVersion: backlot.dev/v1alpha1
+apiVersion: backlot.dev/v1beta1
 kind: Database
 metadata:
   name: cart
 spec:
-  class: redis
+  className: redis
   members: 3
-  resources: {memory: 128Mi}
+  resources: {limits: {memory: 128Mi}}
   storage: {size: 1Gi}

@@ -1,9 +1,9 @@
-apiVersion: backlot.dev/v1alpha1
+apiVersion: backlot.dev/v1beta1
 kind: Database
 metadata:
   name: locks
 spec:
-  class: zookeeper
+  className: zookeeper
   members: 3
-  resources: {memory: 256Mi}
+  resources: {limits: {memory: 256Mi}}
   storage: {size: 1Gi}

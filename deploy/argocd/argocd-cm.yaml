@@ -4,7 +4,7 @@ kind: ConfigMap
 metadata:
   name: argocd-cm
 data:
-  resource.customizations.health.backlot.dev_Account: &check |
+  resource.customizations.health.backlot.dev_DatabaseAccount: &check |
     local status = obj.status or {}
     if status.observedGeneration ~= obj.metadata.generation then
       return {status = "Progressing", message = "Waiting for Backlot to process the current spec"}
@@ -19,12 +19,12 @@ data:
       end
     end
     return {status = "Healthy", message = conditions[1] and conditions[1].message or ""}
-  resource.customizations.health.backlot.dev_Backup: *check
+  resource.customizations.health.backlot.dev_DatabaseBackup: *check
   resource.customizations.health.backlot.dev_BackupStore: *check
   resource.customizations.health.backlot.dev_Database: *check
   resource.customizations.health.backlot.dev_DatabaseClass: *check
   resource.customizations.health.backlot.dev_DatabaseLink: *check
   resource.customizations.health.backlot.dev_DatabaseObject: *check
-  resource.customizations.health.backlot.dev_LinkHalf: *check
-  resource.customizations.health.backlot.dev_Operation: *check
-  resource.customizations.health.backlot.dev_Rollout: *check
+  resource.customizations.health.backlot.dev_LocalDatabaseLink: *check
+  resource.customizations.health.backlot.dev_DatabaseOperation: *check
+  resource.customizations.health.backlot.dev_DatabaseRollout: *check

@@ -109,7 +109,7 @@ groups:
         expr: max by (rollout) (backlot_hub_rollout_halted{job="backlot-hub"}) == 1
         labels: {severity: warning}
         annotations:
-          summary: "The Rollout {{ $labels.rollout }} needs a person."
+          summary: "The DatabaseRollout {{ $labels.rollout }} needs a person."
           runbook_url: https://github.com/backlot-dev/backlot/blob/main/docs/runbook.md#alerts
       - alert: BacklotLinkNotReady
         expr: max by (link) (backlot_hub_link_ready{job="backlot-hub"}) == 0

@@ -166,6 +166,7 @@ resources:
 # For the operator, hub and site pods only; see also podDefaults.
 nodeSelector: {}
 tolerations: []
-# Database classes to create, by name: a list of {version, image, default, deprecated}. New Databases get the
-# version with `default: true`, or else the last one that is not deprecated. `make push` fills this in.
+# Database classes to create, by name. Each value is a DatabaseClass spec: `versions` (a list of
+# {version, image, deprecated}) and optionally `defaultVersion` and `imagePullSecrets`. New Databases get
+# `defaultVersion`, or else the last version that is not deprecated. `make push` fills this in.
 classes: {}

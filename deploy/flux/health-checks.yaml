@@ -2,7 +2,7 @@
 spec:
   wait: true
   healthCheckExprs:
-    - apiVersion: backlot.dev/v1alpha1
+    - apiVersion: backlot.dev/v1beta1
       kind: Database
       failed: status.conditions.exists(c, c.type == 'Stalled' && c.status == 'True')
       current: status.conditions.all(c, c.type != 'Reconciling' || c.status != 'True')

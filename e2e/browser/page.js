@@ -37,7 +37,7 @@ async function creates(page) {
   await press(page, 'link', given.class);
   await fill(page, {Members: '1', Memory: '1Mi', Storage: '512Mi'});
   await press(page, 'button', 'Show plan');
-  await reads(page, /spec.resources.memory: 1Mi refused/);
+  await reads(page, /spec.resources.limits.memory: 1Mi refused/);
   await fill(page, {Memory: given.memory});
   await press(page, 'button', 'Show plan');
   await reads(page, /add\s+cart-0/);
@@ -68,7 +68,7 @@ async function rollsOut(page) {
   await press(page, 'link', 'New rollout');
   await fill(page, {Name: 'tuning', Class: given.class, Sites: 'west', Soak: '1s'});
   await press(page, 'button', 'Create');
-  await reads(page, /name a version, an image or a setting/);
+  await reads(page, /must set version, image or config/);
   await inspect(page, 'new-rollout');
   await fill(page, {Settings: `${key}=${value}`});
   await page.getByLabel('Pause after canaries').check();

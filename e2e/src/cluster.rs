@@ -88,7 +88,7 @@ impl Scene {
         let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": name, "uid": uid});
         let name = format!("{class}-{}", self.kubectl.namespace);
         let object = json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseClass",
+            "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass",
             "metadata": {"name": name, "ownerReferences": [owner]},
             "spec": {"versions": [{"version": "old", "image": old, "deprecated": true}, {"version": "new", "image": new}]},
         });

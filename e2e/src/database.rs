@@ -101,13 +101,13 @@ impl Database {
     /// The object with this many members.
     pub fn manifest(&self, members: u32) -> Value {
         json!({
-            "apiVersion": "backlot.dev/v1alpha1",
+            "apiVersion": "backlot.dev/v1beta1",
             "kind": "Database",
             "metadata": {"name": self.name},
             "spec": {
-                "class": self.profile.class,
+                "className": self.profile.class,
                 "members": members,
-                "resources": {"memory": self.profile.memory},
+                "resources": {"limits": {"memory": self.profile.memory}},
                 "storage": {"size": self.profile.storage.as_deref().unwrap_or("512Mi")},
             },
         })
@@ -158,7 +158,8 @@ impl Database {
                 let object = self.get()?;
                 let is =
                     |kind, status: &str| condition(&object, kind).is_some_and(|it| it.0 == status);
-                let count = object["status"]["readyMembers"] == format!("{members}/{members}");
+                let count = object["status"]["readyMembers"] == members
+                    && object["status"]["desiredMembers"] == members;
                 // An obstacle, such as a restart that the engine does not allow, leaves it Ready
                 // and makes it Degraded.
                 let is_done = count
@@ -191,7 +192,7 @@ impl Database {
         let copy = Self::new(&self.kubectl, name, &self.profile);
         let mut manifest = copy.manifest(1);
         manifest["spec"]["restoreFrom"] = from.clone();
-        manifest["spec"]["restoreFrom"]["database"] = json!(self.name);
+        manifest["spec"]["restoreFrom"]["databaseName"] = json!(self.name);
 
         self.kubectl.apply(&manifest.to_string())?;
         Ok(copy)
@@ -423,10 +424,10 @@ impl Database {
     /// Orders a one-shot act.
     pub fn order(&self, name: &str, act: &Value) -> Result<()> {
         let mut spec = act.clone();
-        spec["database"] = json!(self.name);
+        spec["databaseName"] = json!(self.name);
         let object = json!({
-            "apiVersion": "backlot.dev/v1alpha1",
-            "kind": "Operation",
+            "apiVersion": "backlot.dev/v1beta1",
+            "kind": "DatabaseOperation",
             "metadata": {"name": name},
             "spec": spec,
         });
@@ -436,7 +437,7 @@ impl Database {
     /// Waits until an act is done; fails when it never will be.
     pub fn wait_complete(&self, operation: &str) -> Result<()> {
         self.kubectl
-            .wait_complete("operation", operation, Duration::from_mins(2))
+            .wait_complete("databaseoperation", operation, Duration::from_mins(2))
     }
 
     /// Deletes the Database and waits until it and its pods are gone.

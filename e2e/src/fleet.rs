@@ -229,16 +229,19 @@ impl Site {
             &self.cluster.name,
         ])?;
         let present = kubectl.get("databaseclass", class)?.context("no class")?;
-        self.helm(&json!({"classes": {class: [present["spec"]["versions"][0], {"version": PATCHED, "image": image}]}}))?;
+        let original = &present["spec"]["versions"][0];
+        let versions = json!([original, {"version": PATCHED, "image": image}]);
+        let spec = json!({"defaultVersion": original["version"], "versions": versions});
+        self.helm(&json!({"classes": {class: spec}}))?;
         let inspected =
             format!("--for=jsonpath={{.status.versions[?(@.version=='{PATCHED}')].pinnedImage}}");
         kubectl.run(&["wait", "databaseclass", class, &inspected, "--timeout=3m"])?;
         Ok(image)
     }
 
-    /// Of a hub: creates a Rollout.
+    /// Of a hub: creates a DatabaseRollout.
     pub fn roll_out(&self, name: &str, spec: &Value) -> Result<()> {
-        let rollout = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Rollout", "metadata": {"name": name}, "spec": spec});
+        let rollout = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseRollout", "metadata": {"name": name}, "spec": spec});
         self.kubectl(HUB).apply(&rollout.to_string()).map(drop)
     }
 }

@@ -169,7 +169,7 @@ impl Kubectl {
         })
     }
 
-    /// Waits until an Operation or a Backup is `Complete`. Fails at once if it is `Failed`.
+    /// Waits until an Operation or a DatabaseBackup is `Complete`. Fails at once if it is `Failed`.
     pub fn wait_complete(&self, kind: &str, name: &str, limit: Duration) -> Result<()> {
         self.watch_until(&format!("{kind}/{name}"), limit, |object| {
             let conditions = &object["status"]["conditions"];

@@ -94,7 +94,7 @@ impl Load {
             .is_err_and(|error| error.to_string().contains("exit status: 4"))
             && approvals < 2
         {
-            let hash = self.database.get()?["status"]["plan"]["hash"].clone();
+            let hash = self.database.get()?["status"]["pendingPlan"]["hash"].clone();
             outcome = self.order("approve", &[hash.as_str().context("no plan waits")?]);
             approvals += 1;
         }
@@ -173,7 +173,7 @@ impl Load {
     /// Gives all members volumes of another StorageClass.
     pub fn move_to(&self, class: &str) -> Result<()> {
         self.database
-            .edit(&json!({"storage": {"className": class}, "deletionPolicy": "Delete"}))?;
+            .edit(&json!({"storage": {"storageClassName": class}, "deletionPolicy": "Delete"}))?;
         self.order("wait", &[])?;
         let claims = self.list("pvc")?;
         let kept = |claim: &&Value| {

@@ -24,8 +24,8 @@ pub fn create_with_size(kubectl: &Kubectl, size: &str) -> Result<String> {
     let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
         {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": claim},
         {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"password": "not for production"}},
-        {"apiVersion": "backlot.dev/v1alpha1", "kind": "BackupStore", "metadata": {"name": name},
-         "spec": {"claim": name, "secret": name, "namespaces": namespaces, "volumeSnapshotClasses": ["local"]}},
+        {"apiVersion": "backlot.dev/v1beta1", "kind": "BackupStore", "metadata": {"name": name},
+         "spec": {"claimName": name, "secretRef": {"name": name}, "namespaceSelector": namespaces, "volumeSnapshotClassNames": ["local"]}},
     ]});
     of_operator(kubectl).apply(&objects.to_string())?;
     Ok(name)

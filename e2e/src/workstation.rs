@@ -65,7 +65,11 @@ pub fn with_workstation(name: &str, test: impl FnOnce(&Workstation) -> Result<()
     down(&cluster)?;
     let outcome = Workstation::new(&cluster).and_then(|workstation| {
         test(&workstation).inspect_err(|_| {
-            for kinds in ["events", "pods", "databaseclasses,databases,backups"] {
+            for kinds in [
+                "events",
+                "pods",
+                "databaseclasses,databases,databasebackups",
+            ] {
                 let _ = workstation
                     .kubectl("default")
                     .command(&["get", kinds, "-A"])

@@ -46,7 +46,7 @@ fn no_scenario_loses_what_durability_promises() -> Result<()> {
         loads.push(Load::new(
             &scene,
             &profile,
-            &json!({"class": class, "version": "old"}),
+            &json!({"className": class, "version": "old"}),
         )?);
     }
     for (name, scenario) in &chosen {
@@ -89,7 +89,8 @@ fn volume_to_full(_: &Scene, loads: &mut [Load]) -> Result<()> {
         let database = &load.database;
         let member = database.members()?.pop().context("no member")?;
         let ballast = fill(database, &member)?;
-        database.edit(&json!({"storage": {"autoGrow": {"step": "512Mi", "max": "4Gi"}}}))?;
+        database
+            .edit(&json!({"storage": {"autoGrow": {"increment": "512Mi", "maxSize": "4Gi"}}}))?;
         volumes_have(load, "1Gi")?;
         database.wait_ready(load.members)?;
         volumes_have(load, "1Gi")?;
@@ -148,8 +149,9 @@ fn is_whole(load: &Load) -> Result<()> {
 fn node_dies_during_a_resize(scene: &Scene, loads: &mut [Load]) -> Result<()> {
     each(loads, |load| {
         let memory = format!("{}Mi", load.memory(64)?);
-        load.database
-            .edit(&json!({"resources": {"memory": memory}, "storage": {"size": "1280Mi"}}))?;
+        load.database.edit(
+            &json!({"resources": {"limits": {"memory": memory}}, "storage": {"size": "1280Mi"}}),
+        )?;
         load.wait_for_reason(&["VolumeExpanding", "Updating", "Resizing"])
     })?;
     reboot(scene, &NODES[1..2])?;
@@ -336,7 +338,7 @@ fn twenty_databases_are_changed_at_once() -> Result<()> {
     let begun = Instant::now();
     for (database, _) in &all {
         database.edit(
-            &json!({"placement": {"podLabels": {"wave": "2"}}, "storage": {"size": "640Mi"}}),
+            &json!({"podMetadata": {"labels": {"wave": "2"}}, "storage": {"size": "640Mi"}}),
         )?;
     }
     all.iter()

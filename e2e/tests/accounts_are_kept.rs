@@ -46,13 +46,13 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
 
         scene
             .kubectl
-            .run(&["delete", "account", "reader", "--timeout=60s"])?;
+            .run(&["delete", "databaseaccount", "reader", "--timeout=60s"])?;
         writer.refresh_binding()?;
         knocker.keep()?;
         wait_for("a write", LIMIT, || knocker.once("/tmp/kept").map(Some))?;
         scene
             .kubectl
-            .run(&["delete", "account", "writer", "--wait=false"])?;
+            .run(&["delete", "databaseaccount", "writer", "--wait=false"])?;
         if write.access == Access::Own {
             says(
                 &writer,
@@ -60,9 +60,12 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
                 &format!("owner of {} {}", write.kind, write.name),
             )?;
         } else {
-            scene
-                .kubectl
-                .run(&["wait", "--for=delete", "account/writer", "--timeout=60s"])?;
+            scene.kubectl.run(&[
+                "wait",
+                "--for=delete",
+                "databaseaccount/writer",
+                "--timeout=60s",
+            ])?;
         }
         knocker.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
         load.database.verify(1, 20)?;
@@ -87,7 +90,7 @@ fn revoke(scene: &Scene, reader: &Database, read: &Grant) -> Result<()> {
         ..read.clone()
     };
     scene.kubectl.patch(
-        "account",
+        "databaseaccount",
         "reader",
         &json!({"spec": {"grants": [elsewhere]}}),
     )?;
@@ -101,10 +104,10 @@ fn revoke(scene: &Scene, reader: &Database, read: &Grant) -> Result<()> {
 /// Makes an Account, and an application that has its binding.
 fn account(scene: &Scene, database: &Database, name: &str, grant: &Grant) -> Result<Database> {
     let (spec, begun) = (
-        json!({"database": database.name, "grants": [grant]}),
+        json!({"databaseName": database.name, "grants": [grant]}),
         Instant::now(),
     );
-    let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": name}, "spec": spec});
+    let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": name}, "spec": spec});
     scene.kubectl.apply(&object.to_string())?;
     says(database, name, "can connect")?;
     println!(
@@ -121,7 +124,7 @@ fn account(scene: &Scene, database: &Database, name: &str, grant: &Grant) -> Res
 fn says(database: &Database, name: &str, words: &str) -> Result<()> {
     let wait = database
         .kubectl
-        .wait_says("account", name, words, LIMIT / 10);
+        .wait_says("databaseaccount", name, words, LIMIT / 10);
     wait.with_context(|| database.story())
 }
 
@@ -130,7 +133,9 @@ fn rotate(writer: &Database, knocker: &Knocker<'_>) -> Result<()> {
     knocker.keep()?;
     knocker.unharmed("a new password", || {
         let rotation = json!({"spec": {"rotation": {"requestId": "1", "overlap": "20s"}}});
-        writer.kubectl.patch("account", "writer", &rotation)?;
+        writer
+            .kubectl
+            .patch("databaseaccount", "writer", &rotation)?;
         says(writer, "writer", "has a new password")?;
         knocker
             .once("/tmp/kept")
@@ -164,8 +169,8 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
         access: Access::Write,
         ..grant.clone()
     };
-    let spec = json!({"database": database.name, "grants": [grant], "passwordSecret": "chosen", "bindingNamespaces": [other.namespace]});
-    home.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": "visitor"}, "spec": spec}).to_string())?;
+    let spec = json!({"databaseName": database.name, "grants": [grant], "passwordSecretRef": {"name": "chosen"}, "bindingNamespaces": [other.namespace]});
+    home.apply(&json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": "visitor"}, "spec": spec}).to_string())?;
     says(database, "visitor", "there is no Secret chosen")?;
     choose("chosen.by-a_person-1")?;
     says(database, "visitor", "has not asked for it")?;
@@ -191,7 +196,7 @@ fn lend(scene: &Scene, database: &Database, grant: &Grant) -> Result<()> {
         "/bindings/db/password",
     ])?;
     ensure!(mounted == "chosen.by-a_person-2", "it has another password");
-    home.run(&["delete", "account", "visitor", "--timeout=60s"])?;
+    home.run(&["delete", "databaseaccount", "visitor", "--timeout=60s"])?;
     other
         .run(&["delete", "namespace", &other.namespace, "--wait=false"])
         .map(drop)

@@ -36,8 +36,9 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         };
         let source = Database::in_use(&scene, "source", &profile, 50)?;
         let has_log = backup.spool.is_some();
-        source
-            .edit(&json!({"backup": {"store": store, "logArchive": has_log, "verify": "daily"}}))?;
+        source.edit(
+            &json!({"backup": {"storeName": store, "logArchive": has_log, "verify": "Daily"}}),
+        )?;
         tell(&source.wait_true("Protected")?);
         source.wait_ready(profile.members)?;
         let acknowledged = back_up_under_writes(&source)?;
@@ -57,7 +58,10 @@ fn what_was_backed_up_is_restored() -> Result<()> {
             .remove("password")
             .context("no password")?;
         is_found_when_all_is_gone(&source, &store)?;
-        let copy = source.restore("copy", &json!({"store": store, "backup": "by-hand"}))?;
+        let copy = source.restore(
+            "copy",
+            &json!({"storeName": store, "backupName": "by-hand"}),
+        )?;
         tell(&has_just(&scene, &copy, 100)?);
         copy.verify(CONCURRENT, acknowledged)?;
         refuses(&scene, &copy, &password)?;
@@ -68,11 +72,15 @@ fn what_was_backed_up_is_restored() -> Result<()> {
         tell(&restore_in_place(&scene, &copy, &store)?);
 
         if let Some(before) = before {
-            let copy = source.restore("moment", &json!({"store": store, "time": before}))?;
+            let copy =
+                source.restore("moment", &json!({"storeName": store, "targetTime": before}))?;
             tell(&has_just(&scene, &copy, 150)?);
         }
         if let Some(mask) = &profile.mask {
-            let copy = source.restore("masked", &json!({"store": store, "mask": mask}))?;
+            let copy = source.restore(
+                "masked",
+                &json!({"storeName": store, "maskStatements": mask}),
+            )?;
             tell(&has_just(&scene, &copy, 10)?);
         }
         copy.delete()?;
@@ -85,7 +93,7 @@ fn what_was_backed_up_is_restored() -> Result<()> {
 
 fn is_verified(source: &Database) -> Result<()> {
     wait_for("a verified restore, and its Database gone", LIMIT, || {
-        let is_verified = source.get()?["status"]["backup"]["lastVerifiedRestore"].is_string();
+        let is_verified = source.get()?["status"]["backup"]["lastVerificationTime"].is_string();
         Ok((is_verified
             && source
                 .kubectl
@@ -102,17 +110,17 @@ fn back_up_under_writes(source: &Database) -> Result<u32> {
     source.write(51, 100)?;
     let (_, acknowledged) = wait_for("a write", LIMIT, || Ok(source.written()?.pop()))?;
     let backup = json!({
-        "apiVersion": "backlot.dev/v1alpha1", "kind": "Backup",
-        "metadata": {"name": "by-hand"}, "spec": {"database": source.name},
+        "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseBackup",
+        "metadata": {"name": "by-hand"}, "spec": {"databaseName": source.name},
     });
     source.kubectl.apply(&backup.to_string())?;
     let waited = source.kubectl.run(&[
         "wait",
-        "backup/by-hand",
+        "databasebackup/by-hand",
         "--for=condition=Complete",
         "--timeout=5m",
     ]);
-    let table = source.kubectl.run(&["get", "backups"])?;
+    let table = source.kubectl.run(&["get", "databasebackups"])?;
     waited.context(table)?;
     source.stop_writing()?;
     Ok(acknowledged)
@@ -125,13 +133,13 @@ fn restore_a_volume_snapshot(
     store: &str,
     has_log: bool,
 ) -> Result<String> {
-    source.edit(&json!({"backup": {"volumeSnapshots": {"className": "local"}}}))?;
+    source.edit(&json!({"backup": {"volumeSnapshots": {"volumeSnapshotClassName": "local"}}}))?;
     let name = wait_for("a volume snapshot", LIMIT, || {
         let made = scene
             .kubectl
             .list("volumesnapshots", "backlot.dev/scheduled")?
             .pop();
-        let is_told = source.get()?["status"]["backup"]["lastVolumeSnapshot"].is_string();
+        let is_told = source.get()?["status"]["backup"]["lastVolumeSnapshotTime"].is_string();
         Ok(made
             .filter(|_| is_told)
             .map(|it| it["metadata"]["name"].clone()))
@@ -139,11 +147,11 @@ fn restore_a_volume_snapshot(
     source.write(101, 120)?;
     // A moment closer to the snapshot is refused.
     std::thread::sleep(std::time::Duration::from_secs(4));
-    let mut copies = vec![(100, json!({"store": store, "volumeSnapshot": name}))];
+    let mut copies = vec![(100, json!({"storeName": store, "volumeSnapshotName": name}))];
     copies.extend(has_log.then(|| {
         (
             120,
-            json!({"store": store, "volumeSnapshot": name, "time": moment()}),
+            json!({"storeName": store, "volumeSnapshotName": name, "targetTime": moment()}),
         )
     }));
     source.write(121, 130)?;
@@ -183,7 +191,7 @@ fn mask_by_an_image(scene: &Scene, source: &Database, store: &str) -> Result<Str
     offer("exit 1")?;
     let copy = source.restore(
         "branch",
-        &json!({"store": store, "backup": "by-hand", "maskImage": "marks"}),
+        &json!({"storeName": store, "backupName": "by-hand", "maskName": "marks"}),
     )?;
     wait_for("the mask fails", LIMIT, || {
         let said = copy.condition("Restored")?;
@@ -197,7 +205,7 @@ fn mask_by_an_image(scene: &Scene, source: &Database, store: &str) -> Result<Str
         assert!(!is_reached, "the copy can be reached without its mask");
         Ok(said.filter(|said| said.1 == "MaskFailed"))
     })?;
-    fails_with(copy.edit(&json!({"restoreFrom": null})), "has a maskImage")?;
+    fails_with(copy.edit(&json!({"restoreFrom": null})), "has a maskName")?;
     offer(&profile.client()?)?;
     has_just(scene, &copy, 101)
 }
@@ -205,17 +213,17 @@ fn mask_by_an_image(scene: &Scene, source: &Database, store: &str) -> Result<Str
 /// Back to the records up to 100, for the client that has run all the time; the old claims stay.
 fn restore_in_place(scene: &Scene, copy: &Database, store: &str) -> Result<String> {
     let old = copy.get()?["status"]["clusterUid"].clone();
-    let from = json!({"store": store, "database": "source", "backup": "by-hand"});
+    let from = json!({"storeName": store, "databaseName": "source", "backupName": "by-hand"});
     let operation = json!({
-        "apiVersion": "backlot.dev/v1alpha1", "kind": "Operation", "metadata": {"name": "back"},
-        "spec": {"database": copy.name, "restore": {"from": from, "replaces": old, "acknowledgeClientRestart": true}},
+        "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseOperation", "metadata": {"name": "back"},
+        "spec": {"databaseName": copy.name, "restore": {"from": from, "clusterUid": old, "acknowledgeClientRestart": true}},
     });
     let apply = |until: &str| {
         let kubectl = &scene.kubectl;
-        kubectl.run(&["delete", "operation/back", "--ignore-not-found"])?;
+        kubectl.run(&["delete", "databaseoperation/back", "--ignore-not-found"])?;
         kubectl.apply(&operation.to_string())?;
-        let waited = kubectl.run(&["wait", "operation/back", until, "--timeout=8m"]);
-        let table = kubectl.run(&["get", "operations,databases"])?;
+        let waited = kubectl.run(&["wait", "databaseoperation/back", until, "--timeout=8m"]);
+        let table = kubectl.run(&["get", "databaseoperations,databases"])?;
         waited.with_context(|| table.clone()).map(|_| table)
     };
     let told = apply("--for=condition=Complete")?;
@@ -241,13 +249,15 @@ fn restore_in_place(scene: &Scene, copy: &Database, store: &str) -> Result<Strin
     Ok(told)
 }
 
-/// Deletes the Database and its Backups; the store still lists them.
+/// Deletes the Database and its DatabaseBackups; the store still lists them.
 fn is_found_when_all_is_gone(source: &Database, store: &str) -> Result<()> {
     let namespace = &source.kubectl.namespace;
     let said = backlot(&["backup", &source.name, "--namespace", namespace])?;
     let made = said.split(['/', ' ']).nth(1).context("no name")?;
     source.delete()?;
-    source.kubectl.run(&["delete", "backups", "--all"])?;
+    source
+        .kubectl
+        .run(&["delete", "databasebackups", "--all"])?;
     let listed = backlot(&["backups", "--store", store])?;
     ensure!(
         listed.contains("by-hand") && listed.contains(made),
@@ -266,7 +276,10 @@ fn restore_across_a_failover(scene: &Scene, source: &Database, store: &str) -> R
         .run(&["delete", "pod", &leader, "--grace-period=0", "--force"])?;
     source.write(161, 200)?;
     // No write follows: the engine finds nothing after this moment at which to stop.
-    let copy = source.restore("latest", &json!({"store": store, "time": moment()}))?;
+    let copy = source.restore(
+        "latest",
+        &json!({"storeName": store, "targetTime": moment()}),
+    )?;
     has_just(scene, &copy, 200)?;
     let (_, during_backup) = source.written()?.pop().context("nothing was written")?;
     copy.verify(CONCURRENT, during_backup)?;

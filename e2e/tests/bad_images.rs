@@ -124,7 +124,7 @@ fn make_class(scene: &Scene, image: &str) -> Result<String> {
         .context("an image has a name")?;
     let class = format!("{name}-{}", scene.kubectl.namespace);
     let object = json!({
-        "apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseClass", "metadata": {"name": class},
+        "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass", "metadata": {"name": class},
         "spec": {"versions": [{"version": "1", "image": image}]},
     });
     scene.kubectl.apply(&object.to_string())?;

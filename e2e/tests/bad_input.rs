@@ -41,16 +41,16 @@ fn a_bad_edit_is_refused_and_reverting_recovers() -> Result<()> {
         database.edit(&json!({"version": null}))?;
         refused(
             &database,
-            &json!({"resources": {"memory": "1Mi"}}),
+            &json!({"resources": {"limits": {"memory": "1Mi"}}}),
             "MemoryTooSmall",
             "needs at least",
         )?;
-        database.edit(&json!({"resources": {"memory": profile.memory}}))?;
+        database.edit(&json!({"resources": {"limits": {"memory": profile.memory}}}))?;
         refused(
             &database,
-            &json!({"changes": {"window": {"schedule": "sundays", "duration": "1h"}}}),
+            &json!({"changes": {"maintenanceWindow": {"schedule": "0 25 * * *", "duration": "1h"}}}),
             "InvalidChangePolicy",
-            "five fields",
+            "0 25 * * *",
         )?;
         database.edit(&json!({"changes": null}))?;
         database.wait_ready(profile.members)?;
@@ -87,13 +87,19 @@ fn the_api_server_refuses_what_no_class_could_allow() -> Result<()> {
         manifest["spec"]["storage"]["size"] = json!("much");
     })?;
     ensure!(said.contains("spec.storage.size"), "{said}");
+    let said = create("formats", &|manifest| {
+        manifest["spec"]["tls"] = json!({"duration": "banana"});
+        manifest["spec"]["backup"] = json!({"storeName": "vault", "schedule": "nonsense"});
+    })?;
+    ensure!(said.contains("spec.tls.duration"), "{said}");
+    ensure!(said.contains("spec.backup.schedule"), "{said}");
     let said = create("policy", &|manifest| {
         manifest["spec"]["deletionPolicy"] = json!("Forget");
     })?;
     ensure!(said.contains("deletionPolicy"), "{said}");
     let database = Database::new(&scene.kubectl, "unknown", &profile);
     let mut manifest = database.manifest(1);
-    manifest["spec"]["class"] = json!("no-such-class");
+    manifest["spec"]["className"] = json!("no-such-class");
     scene.kubectl.apply(&manifest.to_string())?;
     waits_with(
         &database,
@@ -101,11 +107,11 @@ fn the_api_server_refuses_what_no_class_could_allow() -> Result<()> {
         "there is no DatabaseClass no-such-class",
     )?;
     let said = database
-        .edit(&json!({"class": profile.class}))
+        .edit(&json!({"className": profile.class}))
         .err()
-        .context("spec.class was changed")?
+        .context("spec.className was changed")?
         .to_string();
-    ensure!(said.contains("spec.class is immutable"), "{said}");
+    ensure!(said.contains("spec.className is immutable"), "{said}");
     scene.kubectl.run(&["delete", "database", "unknown"])?;
     scene.clean_up()
 }
@@ -141,7 +147,7 @@ fn lose_pod(scene: &Scene, database: &Database) -> Result<()> {
     scene
         .kubectl
         .run(&["delete", "pod", &member, "--wait=true"])?;
-    let all = format!("{0}/{0}", database.profile.members);
+    let all = database.profile.members;
     wait_for(&format!("{member} back"), LIMIT, || {
         let pod = scene.kubectl.get("pod", &member)?.unwrap_or_default();
         let is_back = pod["status"]["containerStatuses"][0]["ready"] == true;

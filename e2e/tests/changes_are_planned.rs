@@ -13,7 +13,7 @@ fn a_plan_is_shown_approved_and_carried_out_in_its_window() -> Result<()> {
         let Some(scene) = scene(&format!("plan-{}", profile.class))? else {
             return Ok(());
         };
-        let spec = json!({"resources": {"memory": profile.memory, "cpu": "600m"}});
+        let spec = json!({"resources": {"limits": {"memory": profile.memory, "cpu": "600m"}}});
         let mut load = Load::new(&scene, &profile, &spec)?;
         load.during("commands", |it| commands(it))?;
         load.during("more CPU and memory", |it| resize(it))?;
@@ -53,7 +53,8 @@ fn resize(load: &Load) -> Result<()> {
     let (database, before) = (&load.database, load.containers()?);
     let takes = |what| database.profile.offers.resize.contains(&what);
     let mib = load.memory(if takes(Resource::Memory) { 32 } else { 0 })?;
-    database.edit(&json!({"resources": {"cpu": "700m", "memory": format!("{mib}Mi")}}))?;
+    database
+        .edit(&json!({"resources": {"limits": {"cpu": "700m", "memory": format!("{mib}Mi")}}}))?;
     load.order("wait", &[])?;
     load.has_memory(mib)?;
     for member in database.members()? {
@@ -86,9 +87,9 @@ fn plan(load: &Load) -> Result<()> {
     );
 
     object["spec"]["config"] = json!({});
-    object["spec"]["placement"] = json!({"podLabels": {"team": "shop"}, "spread": "Zones"});
-    object["spec"]["changes"] =
-        json!({"approval": "Manual", "window": {"schedule": "0 0 29 2 *", "duration": "1m"}});
+    object["spec"]["placement"] = json!({"spread": "Zones"});
+    object["spec"]["podMetadata"] = json!({"labels": {"team": "shop"}});
+    object["spec"]["changes"] = json!({"approval": "Manual", "maintenanceWindow": {"schedule": "0 0 29 2 *", "duration": "1m"}});
     println!(
         "{}",
         load.backlot("plan", &["-f", "-"], &object.to_string())?
@@ -102,7 +103,7 @@ fn plan(load: &Load) -> Result<()> {
     ensure!(held.is_err_and(|error| error.to_string().contains("exit status: 4")));
     let hash = &plan[0]["approval"];
     ensure!(
-        database.get()?["status"]["plan"]["hash"] == *hash,
+        database.get()?["status"]["pendingPlan"]["hash"] == *hash,
         "the operator has another plan"
     );
     let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": hash}}});
@@ -112,7 +113,7 @@ fn plan(load: &Load) -> Result<()> {
     load.wait_for_reason(&["WaitingForMaintenanceWindow"])?;
     ensure!(load.containers()? == before, "a member did not wait");
 
-    database.edit(&json!({"changes": {"window": {"schedule": "* * * * *"}}}))?;
+    database.edit(&json!({"changes": {"maintenanceWindow": {"schedule": "* * * * *"}}}))?;
     load.order("wait", &[])?;
     let mut pods = load.list("pods")?;
     ensure!(

@@ -247,7 +247,7 @@ fn wrong_values_are_reported_and_corrected(
         "{compliant} {WRONG_POOL} --set allow.volumeTypes={{csi}}"
     ))?;
     let mut manifest = database.manifest(1);
-    manifest["spec"]["resources"]["cpuRequest"] = json!("100m");
+    manifest["spec"]["resources"]["requests"]["cpu"] = json!("100m");
     manifest["spec"]["inheritedMetadata"] =
         json!({"labels": {"cost-center": "shop", "istio.io/dataplane-mode": "none"}});
     kubectl.apply(&manifest.to_string())?;
@@ -310,15 +310,15 @@ fn auxiliary_pods_run(database: &Database, store: &str, client_image: &str) -> R
     }
     let has_log = profile.backup.iter().any(|backup| backup.spool.is_some());
     database
-        .edit(&json!({"backup": {"store": store, "logArchive": has_log, "verify": "daily"}}))?;
-    wait_for_status(kubectl, "database", "db", "lastVerifiedRestore")?;
+        .edit(&json!({"backup": {"storeName": store, "logArchive": has_log, "verify": "Daily"}}))?;
+    wait_for_status(kubectl, "database", "db", "lastVerificationTime")?;
     println!("{}", database.wait_true("Protected")?);
     let listed = backlot(&["backups", "--store", store])?;
     ensure!(
         listed.contains(&kubectl.namespace),
         "the backup is not listed: {listed}"
     );
-    let copy = database.restore("copy", &json!({"store": store, "maskImage": "none"}))?;
+    let copy = database.restore("copy", &json!({"storeName": store, "maskName": "none"}))?;
     println!("{}", copy.wait_true("Restored")?);
     copy.start_client(client_image)?;
     copy.verify(1, 5)

@@ -22,7 +22,7 @@ fn a_busy_leader_is_not_replaced() -> Result<()> {
         };
         let database = Database::new(&scene.kubectl, "db", &profile);
         let mut manifest = database.manifest(profile.members);
-        manifest["spec"]["resources"] = json!({"cpu": "250m", "memory": "600Mi"});
+        manifest["spec"]["resources"] = json!({"limits": {"cpu": "250m", "memory": "600Mi"}});
         scene.kubectl.apply(&manifest.to_string())?;
         database.wait_ready(profile.members)?;
         database.start_client(&scene.image("client")?)?;

@@ -23,7 +23,7 @@ fn keys_and_passwords_are_replaced_without_a_restart_or_a_failed_write() -> Resu
         let has_log = profile.backup.as_ref().is_some_and(|it| it.spool.is_some());
         if has_log {
             let store = store::make(&scene.kubectl)?;
-            database.edit(&json!({"backup": {"store": store, "logArchive": true}}))?;
+            database.edit(&json!({"backup": {"storeName": store, "logArchive": true}}))?;
             database.wait_true("Protected")?;
             database.wait_ready(load.members)?;
         }
@@ -80,7 +80,7 @@ fn rotate(load: &Load, request: &str, overlap: &str) -> Result<()> {
 
 /// What was written afterwards is in the store, by an archiver with the new keys.
 fn is_archived(scene: &Scene, database: &Database) -> Result<()> {
-    let from = json!({"store": scene.kubectl.namespace, "time": store::moment()});
+    let from = json!({"storeName": scene.kubectl.namespace, "targetTime": store::moment()});
     let copy = database.restore("copy", &from)?;
     copy.wait_true("Restored")?;
     copy.start_client(&scene.image("client")?)?;

@@ -42,8 +42,8 @@ fn the_demo_runs_on_an_existing_cluster_without_root() -> Result<()> {
 
         // The demo's own release is protected once it is in use, or once the user has changed it.
         user.shell(
-            "echo '{apiVersion: backlot.dev/v1alpha1, kind: Database, metadata: {name: mine}, \
-            spec: {class: mine, storage: {size: 1Gi}}}' | kubectl create -f -",
+            "echo '{apiVersion: backlot.dev/v1beta1, kind: Database, metadata: {name: mine}, \
+            spec: {className: mine, storage: {size: 1Gi}}}' | kubectl create -f -",
         )?;
         check_refused(user, &demo, "already manages databases")?;
         user.shell("helm upgrade backlot deploy/chart -n backlot-system --reuse-values")?;

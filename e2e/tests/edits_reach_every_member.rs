@@ -22,7 +22,7 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
         let database = Database::in_use(&scene, &format!("db-{}", profile.class), &profile, 20)?;
         let mib = mib(&profile.memory)? + 64;
         database.edit(&json!({
-            "resources": {"memory": format!("{mib}Mi")},
+            "resources": {"limits": {"memory": format!("{mib}Mi")}},
             "storage": {"size": "768Mi"},
         }))?;
         database.wait_ready(profile.members)?;
@@ -69,11 +69,10 @@ fn in_force(database: &Database, member: &str, mib: u64) -> Result<()> {
 /// A size, scheduler or node pool that does not exist is reported, and no pod is deleted.
 fn impossible_edits(database: &Database, mib: u64) -> Result<()> {
     let before = pods(database)?;
-    let original =
-        json!({"resources": {"memory": format!("{mib}Mi")}, "placement": {"schedulerName": null}});
+    let original = json!({"resources": {"limits": {"memory": format!("{mib}Mi")}}, "placement": {"schedulerName": null}});
     for (edit, expected) in [
         (
-            json!({"resources": {"memory": "900Gi"}}),
+            json!({"resources": {"limits": {"memory": "900Gi"}}}),
             "too little memory",
         ),
         (
@@ -145,7 +144,7 @@ fn not_allowed(database: &Database, mib: u64) -> Result<()> {
     });
     database.kubectl.apply(&limits.to_string())?;
     let before = pods(database)?;
-    database.edit(&json!({"resources": {"memory": format!("{}Mi", mib + 64)}}))?;
+    database.edit(&json!({"resources": {"limits": {"memory": format!("{}Mi", mib + 64)}}}))?;
     let minutes = Duration::from_mins(3);
     wait_for("the refusal is told", minutes, || {
         let degraded = database.condition("Degraded")?;
@@ -153,7 +152,7 @@ fn not_allowed(database: &Database, mib: u64) -> Result<()> {
         Ok(told.filter(|(_, _, message)| message.contains(&most)))
     })?;
     ensure!(pods(database)? == before, "a member was taken down");
-    database.edit(&json!({"resources": {"memory": format!("{mib}Mi")}}))?;
+    database.edit(&json!({"resources": {"limits": {"memory": format!("{mib}Mi")}}}))?;
     database.wait_ready(database.profile.members)?;
     ensure!(pods(database)? == before, "a member was taken down");
     database

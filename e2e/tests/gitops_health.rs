@@ -165,12 +165,12 @@ fn rejected_write(
 
 fn failures(checker: &Checker, database: &Database) -> Result<()> {
     let kubectl = &database.kubectl;
-    let backup = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "Backup", "metadata": {"name": "bad"},
-        "spec": {"database": "db", "store": "missing"}});
+    let backup = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseBackup", "metadata": {"name": "bad"},
+        "spec": {"databaseName": "db", "storeName": "missing"}});
     kubectl.apply(&backup.to_string())?;
-    checker.wait(kubectl, "backup", "bad", FAILED)?;
+    checker.wait(kubectl, "databasebackup", "bad", FAILED)?;
     database.order("bad", &json!({"switchover": {"to": "db-99"}}))?;
-    checker.wait(kubectl, "operation", "bad", FAILED)?;
+    checker.wait(kubectl, "databaseoperation", "bad", FAILED)?;
     database.edit(&json!({"config": {"no_such_setting": "1"}}))?;
     checker.wait(kubectl, "database", "db", FAILED)?;
     database.edit(&json!({"config": null}))?;
@@ -185,7 +185,7 @@ fn rolling_change(checker: &Checker, database: &Database) -> Result<()> {
         None => memory.trim_end_matches("Mi").parse()?,
     };
     let memory = format!("{}Mi", mebibytes + 33);
-    database.edit(&json!({"resources": {"memory": memory}}))?;
+    database.edit(&json!({"resources": {"limits": {"memory": memory}}}))?;
     let health = wait_for("the end of the change", LIMIT, || {
         Ok(Some(checker.health(&database.get()?)?).filter(|it| it != IN_PROGRESS))
     })?;

@@ -36,7 +36,7 @@ fn a_stop_under_writes_is_restored_despite_a_damaged_backup() -> Result<()> {
             source.get()?["status"]["stop"]["logArchived"] == true,
             source.story()
         );
-        let copy = source.restore("copy", &json!({"store": store}))?;
+        let copy = source.restore("copy", &json!({"storeName": store}))?;
         println!("{last} records; {}", copy.wait_true("Restored")?);
         copy.start_client(&scene.image("client")?)?;
         copy.verify(1, last)
@@ -55,8 +55,9 @@ fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
         set_quota("1Mi")?;
         faults::shell(source, "source-0", &script(source, "fill")?)?;
         source.write(11, 20)?;
-        let recoverable_from =
-            || Ok::<_, anyhow::Error>(source.get()?["status"]["backup"]["recoverableFrom"].take());
+        let recoverable_from = || {
+            Ok::<_, anyhow::Error>(source.get()?["status"]["backup"]["earliestRestoreTime"].take())
+        };
         let before = recoverable_from()?;
         set_quota("1Gi")?;
         let (_, _, message) = wait_for("the gap is reported", LIMIT, || {
@@ -68,11 +69,11 @@ fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
         source.wait_true("Protected")?;
         ensure!(
             recoverable_from()? != before,
-            "recoverableFrom is before the gap"
+            "earliestRestoreTime is before the gap"
         );
-        source.edit(&json!({"backup": {"verify": "daily"}}))?;
+        source.edit(&json!({"backup": {"verify": "Daily"}}))?;
         wait_for("a verified restore, and its Database gone", LIMIT, || {
-            let is_verified = source.get()?["status"]["backup"]["lastVerifiedRestore"].is_string();
+            let is_verified = source.get()?["status"]["backup"]["lastVerificationTime"].is_string();
             let trials = scene.kubectl.list("databases", "backlot.dev/verifies")?;
             Ok((is_verified && trials.is_empty()).then_some(()))
         })
@@ -92,7 +93,7 @@ fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> 
             .pop()
             .context("no write succeeded")?
             .1;
-        let copy = source.restore("copy", &json!({"store": namespace}))?;
+        let copy = source.restore("copy", &json!({"storeName": namespace}))?;
         copy.wait_true("Restored")?;
         copy.start_client(&scene.image("client")?)?;
         copy.verify(1, last)?;
@@ -158,8 +159,10 @@ fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
     with_source("vanish", 1, |scene, source, toolbox| {
         source.edit(&json!({"backup": {"logArchive": false}}))?;
         source.wait_ready(1)?;
-        let mut backups = scene.kubectl.list("backups", "backlot.dev/scheduled")?;
-        let snapshot = backups.pop().context("no backup")?["status"]["taken"]["snapshot"].take();
+        let mut backups = scene
+            .kubectl
+            .list("databasebackups", "backlot.dev/scheduled")?;
+        let snapshot = backups.pop().context("no backup")?["status"]["result"]["snapshot"].take();
         let expired =
             json!({"snapshot": snapshot, "time": "2020-01-01T00:00:00Z", "result": "Present"});
         let patch = format!(
@@ -184,7 +187,7 @@ fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
         ensure!(check()? == "Damaged", source.story());
         wait_for_reason(source, "ArchiveDamaged")?;
         source.wait_true("Protected")?;
-        let copy = source.restore("copy", &json!({"store": scene.kubectl.namespace}))?;
+        let copy = source.restore("copy", &json!({"storeName": scene.kubectl.namespace}))?;
         copy.wait_true("Restored")?;
         copy.start_client(&scene.image("client")?)?;
         copy.verify(1, 10)
@@ -251,7 +254,7 @@ fn with_source(
         let source = Database::new(&scene.kubectl, "source", profile);
         let mut manifest = source.manifest(members);
         manifest["spec"]["backup"] =
-            json!({"store": store::make(&scene.kubectl)?, "logArchive": true});
+            json!({"storeName": store::make(&scene.kubectl)?, "logArchive": true});
         scene.kubectl.apply(&manifest.to_string())?;
         source.wait_ready(members)?;
         source.start_client(&scene.image("client")?)?;

@@ -74,7 +74,7 @@ fn other_nodes(load: &Load) -> Result<()> {
 }
 
 fn smaller(load: &Load) -> Result<()> {
-    load.database.edit(&json!({"storage": {"size": "512Mi", "className": "network"}, "placement": {"nodeSelector": null}}))?;
+    load.database.edit(&json!({"storage": {"size": "512Mi", "storageClassName": "network"}, "placement": {"nodeSelector": null}}))?;
     ensure!(
         load.approve_all()? == 1,
         "smaller volumes needed no approval"

@@ -16,7 +16,7 @@ fn an_object_is_made_shows_drift_and_goes_only_with_consent() -> Result<()> {
         let load = Load::new(&scene, profile, &json!({}))?;
         for declared in &profile.objects {
             life(&load, declared).with_context(|| declared.spec.to_string())?;
-            if declared.spec["kind"] == "database" {
+            if declared.spec["type"] == "database" {
                 grants_follow(&load, declared)?;
             }
         }
@@ -30,20 +30,23 @@ fn an_object_is_made_shows_drift_and_goes_only_with_consent() -> Result<()> {
 fn grants_follow(load: &Load, declared: &Declared) -> Result<()> {
     let (kubectl, database) = (&load.database.kubectl, &load.database.name);
     let make = |kind: &str, spec| {
-        let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": kind, "metadata": {"name": "it"}, "spec": spec});
+        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": kind, "metadata": {"name": "it"}, "spec": spec});
         kubectl.apply(&object.to_string())
     };
     let name = &declared.spec["name"];
     let grant = json!({"kind": "database", "name": name, "access": "Write"});
-    make("Account", json!({"database": database, "grants": [grant]}))?;
+    make(
+        "DatabaseAccount",
+        json!({"databaseName": database, "grants": [grant]}),
+    )?;
     for _ in 0..2 {
         make(
             "DatabaseObject",
-            json!({"database": database, "kind": "database", "name": name, "deletionPolicy": "Delete"}),
+            json!({"databaseName": database, "type": "database", "name": name, "deletionPolicy": "Delete"}),
         )?;
-        kubectl.wait_says("account", "it", "can connect", LIMIT / 10)?;
+        kubectl.wait_says("databaseaccount", "it", "can connect", LIMIT / 10)?;
         kubectl.run(&["delete", "databaseobject", "it", "--timeout=120s"])?;
-        kubectl.wait_says("account", "it", "there is no", LIMIT / 10)?;
+        kubectl.wait_says("databaseaccount", "it", "there is no", LIMIT / 10)?;
     }
     Ok(())
 }
@@ -67,8 +70,8 @@ fn life(load: &Load, declared: &Declared) -> Result<()> {
     let says = |words| kubectl.wait_says("databaseobject", "it", words, LIMIT / 10);
     let declare = |policy: &str| {
         let mut spec = declared.spec.clone();
-        (spec["database"], spec["deletionPolicy"]) = (json!(name), json!(policy));
-        let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseObject", "metadata": {"name": "it"}, "spec": spec});
+        (spec["databaseName"], spec["deletionPolicy"]) = (json!(name), json!(policy));
+        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseObject", "metadata": {"name": "it"}, "spec": spec});
         kubectl.apply(&object.to_string())?;
         says("is as declared")
     };

@@ -42,19 +42,20 @@ fn the_old_members_serve_until_the_restored_data_is_verified() -> Result<()> {
             database.get()?["status"]["clusterUid"].take(),
         );
         let restore = |name, backup: Option<&str>| {
-            let from = json!({"store": store, "database": "orders", "backup": backup});
-            let restore = json!({"from": from, "replaces": old, "acknowledgeClientRestart": true});
+            let from = json!({"storeName": store, "databaseName": "orders", "backupName": backup});
+            let restore =
+                json!({"from": from, "clusterUid": old, "acknowledgeClientRestart": true});
             database.order(name, &json!({"restore": restore}))
         };
 
         restore("impossible", Some("missing"))?;
         kubectl.run(&[
             "wait",
-            "operation/impossible",
+            "databaseoperation/impossible",
             "--for=condition=Failed",
             "--timeout=5m",
         ])?;
-        let failure = kubectl.run(&["get", "operation/impossible"])?;
+        let failure = kubectl.run(&["get", "databaseoperation/impossible"])?;
         ensure!(failure.contains("no backup"), "{failure}");
         ensure!(
             pods(&database)? == old_pods,
@@ -104,7 +105,7 @@ fn wait_for_switch(database: &Database, old_pods: &[Value]) -> Result<()> {
     })?;
     kubectl.run(&[
         "wait",
-        "operation/back",
+        "databaseoperation/back",
         "--for=condition=Complete",
         "--timeout=8m",
     ])?;

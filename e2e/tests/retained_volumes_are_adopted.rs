@@ -73,12 +73,12 @@ fn recreate_without_status(database: &Database) -> Result<()> {
     database.order("restart", &json!({"restart": {}}))?;
     kubectl.run(&[
         "wait",
-        "operation/restart",
+        "databaseoperation/restart",
         "--for=condition=Complete",
         "--timeout=8m",
     ])?;
     let operation = wait_for("the final receipt", LIMIT, || {
-        let object = portable(kubectl, "operation", "restart")?;
+        let object = portable(kubectl, "databaseoperation", "restart")?;
         Ok(object.to_string().contains("Complete").then_some(object))
     })?;
     let pods = |field: &str| {
@@ -96,7 +96,7 @@ fn recreate_without_status(database: &Database) -> Result<()> {
     kubectl.run(&[
         "delete",
         "database/orders",
-        "operation/restart",
+        "databaseoperation/restart",
         "--cascade=orphan",
     ])?;
     database.create()?;

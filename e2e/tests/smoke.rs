@@ -68,13 +68,13 @@ fn grants_are_enforced(scene: &Scene, database: &Database) -> Result<()> {
     let [write, read] = database.profile.grants.as_ref().context("no grants")?;
     let connect_as = |name: &str, grant| {
         let account = json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": name},
-            "spec": {"database": database.name, "grants": [grant]},
+            "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": name},
+            "spec": {"databaseName": database.name, "grants": [grant]},
         });
         scene.kubectl.apply(&account.to_string())?;
         scene
             .kubectl
-            .wait_says("account", name, "can connect", LIMIT)?;
+            .wait_says("databaseaccount", name, "can connect", LIMIT)?;
         let application = database.with_binding(&format!("{name}-account"));
         application.start_client(&scene.image("client")?)?;
         anyhow::Ok(application)
@@ -90,14 +90,17 @@ fn grants_are_enforced(scene: &Scene, database: &Database) -> Result<()> {
 
 fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Result<()> {
     let store = store::make(&scene.kubectl)?;
-    database.edit(&json!({"backup": {"store": store, "logArchive": true}}))?;
+    database.edit(&json!({"backup": {"storeName": store, "logArchive": true}}))?;
     database.wait_true("Protected")?;
     database.wait_ready(database.profile.members)?;
     // These records are newer than the base backup, so only the archived log has them.
     database.write(101, 110)?;
     let target_time = store::moment();
     database.write(111, 120)?;
-    let restored = database.restore("restored", &json!({"store": store, "time": target_time}))?;
+    let restored = database.restore(
+        "restored",
+        &json!({"storeName": store, "targetTime": target_time}),
+    )?;
     restored.wait_true("Restored")?;
     restored.start_client(&scene.image("client")?)?;
     restored.verify(1, RECORDS)?;

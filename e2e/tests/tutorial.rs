@@ -16,7 +16,7 @@ use backlot_e2e::profile::checkout;
 #[test]
 fn the_tutorial_ends_well_for_who_types_it() -> Result<()> {
     let text = fs::read_to_string(checkout().join("docs/tutorial.md"))?;
-    let is_installed = |class: &str| text.contains(&format!("\n  class: {class}\n"));
+    let is_installed = |class: &str| text.contains(&format!("\n  className: {class}\n"));
     if !profiles()?
         .iter()
         .any(|profile| is_installed(&profile.class))

@@ -19,7 +19,11 @@ fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
             return Ok(());
         };
         let class = scene.class_with_two_versions(&profile)?;
-        let mut load = Load::new(&scene, &profile, &json!({"class": class, "version": "old"}))?;
+        let mut load = Load::new(
+            &scene,
+            &profile,
+            &json!({"className": class, "version": "old"}),
+        )?;
         let behind = load
             .database
             .condition("UpToDate")?
@@ -84,7 +88,7 @@ fn take_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 
     database.edit(&json!({"version": "new"}))?;
     if point == Some(PointOfNoReturn::LastMember) {
         load.wait_for_reason(&["WaitingForApproval"])?;
-        let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": database.get()?["status"]["plan"]["hash"]}}});
+        let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": database.get()?["status"]["pendingPlan"]["hash"]}}});
         database
             .kubectl
             .patch("database", &database.name, &approval)?;

@@ -44,8 +44,8 @@ impl Images {
         values["image"]["digest"] = json!(digest);
         for (name, image) in &self.classes {
             let version = find_source(store, name)?.engine_version()?;
-            values["classes"][name] =
-                json!([{"version": version, "image": image, "default": true}]);
+            // No defaultVersion: Helm would merge it into values that list other versions.
+            values["classes"][name] = json!({"versions": [{"version": version, "image": image}]});
         }
         Ok(())
     }
@@ -98,7 +98,8 @@ mod tests {
         let text = include_str!("../../deploy/chart/values.yaml");
         let mut values: Value = serde_norway::from_str(text).unwrap();
         values["image"]["digest"] = json!("sha256:1");
-        values["classes"]["acme"] = json!([{"version": "1.10", "image": "acme@sha256:2"}]);
+        values["classes"]["acme"]["versions"] =
+            json!([{"version": "1.10", "image": "acme@sha256:2"}]);
         let pinned = replace_keys(text, &values, &["image", "classes"]).unwrap();
         assert_eq!(serde_norway::from_str::<Value>(&pinned).unwrap(), values);
         assert_eq!(pinned.matches("\n#").count(), text.matches("\n#").count());

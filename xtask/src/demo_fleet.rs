@@ -103,7 +103,7 @@ fn cut_off(
 ) -> Result<()> {
     story.step("cut west off", || {
         cut(&east.cluster, &west.cluster)?;
-        east.wait_for_site(west.name, "Away")?;
+        east.wait_for_site(west.name, "Unreachable")?;
         links
             .iter()
             .try_for_each(|it| it.wait_says("SiteUnreachable"))?;
@@ -178,8 +178,8 @@ fn furnish(site: &Site, profiles: &[Profile], mirrored: &[Profile]) -> Result<Ve
 
 fn patch(hub: &Site, profiles: &[Profile]) -> Result<()> {
     for Profile { class, .. } in profiles {
-        let spec = json!({"selector": {"class": class}, "change": {"version": PATCHED}, "soak": "5s",
-            "canaries": {"matchLabels": {"tier": "staging"}}, "maxConcurrent": {"perSite": 1}});
+        let spec = json!({"selector": {"className": class}, "change": {"version": PATCHED}, "soak": "5s",
+            "canaries": {"labelSelector": {"matchLabels": {"tier": "staging"}}}, "maxConcurrent": {"perSite": 1}});
         hub.roll_out(&format!("patch-{class}"), &spec)?;
         show(
             hub,

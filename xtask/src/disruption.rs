@@ -121,12 +121,12 @@ pub const OTHERS: &[Disruption] = &[
         it.operate(&json!({"rebuild": {"member": it.member}}))
     }),
     always("memory-resize", |it| {
-        it.add_mebibytes("resources", "memory")
+        it.add_mebibytes("/resources/limits/memory")
     }),
-    always("volume-resize", |it| it.add_mebibytes("storage", "size")),
+    always("volume-resize", |it| it.add_mebibytes("/storage/size")),
     always("volume-move", |it| {
         it.database
-            .edit(&json!({"storage": {"className": "network"}}))
+            .edit(&json!({"storage": {"storageClassName": "network"}}))
     }),
     always("upgrade", |it| it.database.edit(&json!({"version": "new"}))),
     always("reconfigure", reconfigure).only_if(|it| it.restart.is_some()),
@@ -160,7 +160,7 @@ impl<'a> Target<'a> {
         self.database.order(&name, action)?;
         self.database
             .kubectl
-            .wait_complete("operation", &name, RECOVERY_TIMEOUT)
+            .wait_complete("databaseoperation", &name, RECOVERY_TIMEOUT)
     }
 
     fn other_member(&self) -> Result<String> {
@@ -211,14 +211,17 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    fn add_mebibytes(&self, section: &str, field: &str) -> Result<()> {
-        let size = self.database.get()?["spec"][section][field].take();
-        let size = size.as_str().and_then(|it| it.strip_suffix("Mi"));
+    fn add_mebibytes(&self, pointer: &str) -> Result<()> {
+        let object = self.database.get()?;
+        let size = object["spec"].pointer(pointer);
+        let size = size.and_then(|it| it.as_str()?.strip_suffix("Mi"));
         let size: u32 = size
-            .with_context(|| format!("spec.{section}.{field} is not in Mi"))?
+            .with_context(|| format!("/spec{pointer} is not in Mi"))?
             .parse()?;
+        let value = json!(format!("{}Mi", size + 64));
+        let keys = pointer.trim_start_matches('/').rsplit('/');
         self.database
-            .edit(&json!({section: {field: format!("{}Mi", size + 64)}}))
+            .edit(&keys.fold(value, |inner, key| json!({key: inner})))
     }
 }
 
@@ -234,7 +237,8 @@ pub fn wait_until_settled(database: &Database) -> Result<()> {
             conditions.any(|it| it["type"] == kind && it["status"] == "True")
         };
         let is_settled = status["observedGeneration"] == object["metadata"]["generation"]
-            && status["readyMembers"] == format!("{members}/{members}")
+            && status["readyMembers"] == *members
+            && status["desiredMembers"] == *members
             && is_true("Ready")
             && !is_true("Reconciling")
             && !is_true("Stalled");

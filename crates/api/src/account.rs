@@ -1,4 +1,4 @@
-//! `Account`: a user of its own in a Database, for an application or a person.
+//! `DatabaseAccount`: a database user for an application or a person.
 
 use backlot_standard::accounts::Grant;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -8,74 +8,100 @@ use serde::{Deserialize, Serialize};
 
 use crate::database::{BindingReference, Rotation};
 
-/// A user, and what it may do.
+/// Desired state of a database user and its privileges.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
-    kind = "Account",
-    plural = "accounts",
+    version = "v1beta1",
+    kind = "DatabaseAccount",
+    plural = "databaseaccounts",
     shortname = "dbaccount",
     category = "backlot",
     namespaced,
-    status = "AccountStatus",
+    status = "DatabaseAccountStatus",
     derive = "PartialEq",
-    doc = "A user in a Database. Its credentials are in the Secret NAME-account.",
-    validation = Rule::new("self.metadata.name.size() <= 63").message("metadata.name: at most 63 characters"),
-    printcolumn(name = "Database", type_ = "string", json_path = ".spec.database"),
+    doc = "DatabaseAccount is a user in a Database. The operator writes its credentials to the \
+           Secret NAME-account.",
+    validation = Rule::new("self.metadata.name.size() <= 63").message("metadata.name must have at most 63 characters"),
+    selectable = ".spec.databaseName",
+    printcolumn(name = "Database", type_ = "string", json_path = ".spec.databaseName"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.database == oldSelf.database && (has(self.username) ? has(oldSelf.username) && self.username == oldSelf.username : !has(oldSelf.username))")
-        .message("spec.database and spec.username are immutable. Create another Account")
+    validation = Rule::new("self.databaseName == oldSelf.databaseName && (has(self.username) ? has(oldSelf.username) && self.username == oldSelf.username : !has(oldSelf.username))")
+        .message("spec.databaseName and spec.username are immutable. Create another DatabaseAccount")
 )]
-pub struct AccountSpec {
-    /// Name of the Database, in the same namespace. Immutable.
+pub struct DatabaseAccountSpec {
+    /// Name of the Database in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 32))]
-    pub database: String,
-    /// Name in the engine; when absent the Account's own, with _ for - and dots. Immutable.
+    pub database_name: String,
+    /// Username in the engine. Defaults to `metadata.name`, with hyphens and dots replaced by
+    /// underscores. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 40))]
     pub username: Option<String>,
-    /// All that it may do.
+    /// Complete list of the user's privileges. Removing an entry revokes the privilege.
     #[schemars(length(min = 1, max = 32))]
     pub grants: Vec<Grant>,
-    /// When it gets a new password; never when absent.
-    #[serde(default, skip_serializing_if = "Rotation::is_absent")]
+    /// Password rotation settings. By default, the password is not rotated. With
+    /// `passwordSecretRef`, only `overlap` may be set.
+    #[serde(default, skip_serializing_if = "Rotation::is_empty")]
     pub rotation: Rotation,
-    /// Secret with the key `password` and the label backlot.dev/account=NAME. Backlot makes the password when absent.
+    /// Secret that provides the password. By default, the operator generates one. The Secret must
+    /// have the label `backlot.dev/account=NAME`, where NAME is the name of this DatabaseAccount.
+    /// The password must have 16 to 128 letters, digits, `-`, `_` or `.`, and start with a letter
+    /// or digit. Update the Secret to rotate the password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 253))]
-    pub password_secret: Option<String>,
-    /// Other namespaces that get the binding, too, once they have a Secret that asks for it.
+    pub password_secret_ref: Option<PasswordSecretRef>,
+    /// Other namespaces that receive a copy of the credentials. Each namespace must opt in with an
+    /// empty Secret `NAME-account` that has the labels `backlot.dev/account=NAME` and
+    /// `backlot.dev/account-namespace=NAMESPACE` of this DatabaseAccount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
     pub binding_namespaces: Vec<String>,
 }
 
-/// What members have confirmed.
+/// Selects a key of a Secret in the namespace of the DatabaseAccount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PasswordSecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// Key that contains the password. Defaults to `password`.
+    #[serde(default = "default_password_key")]
+    #[schemars(length(min = 1, max = 253))]
+    pub key: String,
+}
+
+fn default_password_key() -> String {
+    "password".to_owned()
+}
+
+/// Observed state of a DatabaseAccount.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct AccountStatus {
-    /// Generation of the spec that this status describes.
+pub struct DatabaseAccountStatus {
+    /// The `metadata.generation` that this status was computed from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Secret with everything that it needs to connect (Service Binding).
+    /// Secret with the user's connection details, in the Service Binding format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binding: Option<BindingReference>,
-    /// Since when the binding has its present password.
+    /// Time at which the binding Secret received its current password.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub password_since: Option<Time>,
-    /// Ready: the engine has the user as wanted, and the binding its password.
+    pub password_change_time: Option<Time>,
+    /// `Ready` is true when the user in the engine matches the spec and the binding Secret contains
+    /// its password.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-impl Account {
-    /// Its name in the engine.
+impl DatabaseAccount {
+    /// Returns `spec.username`, or the default derived from `metadata.name`.
     pub fn username(&self) -> String {
         let own = || self.name_any().replace(['-', '.'], "_");
         self.spec.username.clone().unwrap_or_else(own)

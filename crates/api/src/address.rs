@@ -1,20 +1,21 @@
-//! The name of a Database among those of all sites.
+//! The fleet-wide address of a Database.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a Database is; people write it `SITE/NAMESPACE/NAME`.
+/// Identifies a Database across sites. Displayed as `SITE/NAMESPACE/NAME`.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
+#[serde(rename_all = "camelCase")]
 pub struct Address {
-    /// Its site.
+    /// Name of the site, as listed by `kubectl get fleetsites`.
     #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub site: String,
-    /// Its namespace.
+    /// Namespace of the Database.
     #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub namespace: String,
-    /// Its name there.
+    /// Name of the Database.
     #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
 }

@@ -1,4 +1,4 @@
-//! `Backup`: one backup of a Database, asked for by a person or made by a schedule.
+//! `DatabaseBackup`: a single on-demand or scheduled backup of a Database.
 
 use backlot_standard::backup::Consistency;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -6,20 +6,23 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which Database is backed up.
+/// Specification of the backup. Immutable.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
-    kind = "Backup",
-    plural = "backups",
+    version = "v1beta1",
+    kind = "DatabaseBackup",
+    plural = "databasebackups",
     shortname = "dbbackup",
     category = "backlot",
     namespaced,
-    status = "BackupStatus",
+    status = "DatabaseBackupStatus",
     derive = "PartialEq",
-    doc = "One backup of a Database. Deleting it deletes no data. kubectl wait --for=condition=Complete backup/NAME",
-    printcolumn(name = "Database", type_ = "string", json_path = ".spec.database"),
+    doc = "A single backup of a Database. Deleting a completed DatabaseBackup does not delete the \
+           backup data.",
+    selectable = ".spec.databaseName",
+    printcolumn(name = "Database", type_ = "string", json_path = ".spec.databaseName"),
+    printcolumn(name = "Method", type_ = "string", json_path = ".spec.method"),
     printcolumn(
         name = "Complete",
         type_ = "string",
@@ -33,12 +36,12 @@ use serde::{Deserialize, Serialize};
     printcolumn(
         name = "Consistency",
         type_ = "string",
-        json_path = ".status.taken.consistency"
+        json_path = ".status.result.consistency"
     ),
     printcolumn(
         name = "Position",
         type_ = "string",
-        json_path = ".status.taken.position"
+        json_path = ".status.result.position"
     ),
     printcolumn(
         name = "Status",
@@ -54,71 +57,111 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("self == oldSelf")
-        .message("spec is immutable: a Backup is made once. Create another one"),
-    validation = Rule::new("!(has(self.store) && has(self.volumeSnapshotClass))")
-        .message("spec: name a store or a volumeSnapshotClass, not both")
+        .message("spec is immutable. Create a new DatabaseBackup"),
+    validation = Rule::new("(self.method == 'VolumeSnapshot') == has(self.volumeSnapshotClassName)")
+        .message("spec.volumeSnapshotClassName must be set if and only if spec.method is VolumeSnapshot"),
+    validation = Rule::new("self.method == 'Store' || !has(self.storeName)")
+        .message("spec.storeName is only allowed if spec.method is Store")
 )]
-pub struct BackupSpec {
-    /// Name of the Database, in the same namespace.
+pub struct DatabaseBackupSpec {
+    /// Name of the Database to back up, in the same namespace.
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z][-a-z0-9]*$"))]
-    pub database: String,
-    /// Name of the BackupStore; that of the Database when absent.
+    pub database_name: String,
+    /// Backup method. Store uploads the data to a BackupStore. VolumeSnapshot creates a
+    /// VolumeSnapshot with the name of this object and uploads nothing. Defaults to Store.
+    #[serde(default)]
+    pub method: BackupMethod,
+    /// Name of the destination BackupStore. Defaults to the Database's store. Only allowed if
+    /// `method` is Store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
-    pub store: Option<String>,
-    /// Name of a VolumeSnapshotClass: the backup is a VolumeSnapshot of the same name, and goes into no store.
+    pub store_name: Option<String>,
+    /// Name of a VolumeSnapshotClass that a BackupStore allows for this namespace. Required if
+    /// `method` is VolumeSnapshot, and not allowed otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub volume_snapshot_class: Option<String>,
+    pub volume_snapshot_class_name: Option<String>,
 }
 
-/// How far a backup is, and what came of it.
+impl DatabaseBackupSpec {
+    /// Requests a volume snapshot if a class is given, or else a backup to the Database's store.
+    pub fn new(database_name: String, volume_snapshot_class_name: Option<String>) -> Self {
+        let method = if volume_snapshot_class_name.is_some() {
+            BackupMethod::VolumeSnapshot
+        } else {
+            BackupMethod::Store
+        };
+        Self {
+            database_name,
+            method,
+            store_name: None,
+            volume_snapshot_class_name,
+        }
+    }
+}
+
+/// Backup method.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum BackupMethod {
+    /// Uploads the data to a BackupStore.
+    #[default]
+    Store,
+    /// Creates a VolumeSnapshot of the leader's volume.
+    VolumeSnapshot,
+}
+
+/// Progress and result of the backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct BackupStatus {
+pub struct DatabaseBackupStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Name of the BackupStore that it goes to.
+    /// Name of the destination BackupStore.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub store: Option<String>,
-    /// Identity of the cluster that it is of.
+    pub store_name: Option<String>,
+    /// The Database's `status.clusterUid` at the time of the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_uid: Option<String>,
-    /// UID of the namespace that owns its data in the store.
+    /// UID of the namespace that owns the backup data in the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_uid: Option<String>,
-    /// What the store has, once that was read back.
+    /// Details of the completed backup. For the Store method, set after the uploaded data has been
+    /// read back and checked.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub taken: Option<Taken>,
-    /// Complete; Failed when it never will be; Verified when a restore of it was tried.
+    pub result: Option<BackupResult>,
+    /// Conditions of the backup. Complete reports progress and success, Failed a permanent failure,
+    /// and Verified the result of a restore verification.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// A backup as it lies in a store.
+/// Details of a completed backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Taken {
-    /// Id of the snapshot in the restic repository, in its short form; or the name of the VolumeSnapshot.
+pub struct BackupResult {
+    /// Short ID of the restic snapshot, or the name of the VolumeSnapshot.
     #[serde(default)]
     pub snapshot: String,
-    /// The member that gave the data, or began the set.
+    /// Member that provided the data. If several members did, the member that started the backup.
     pub member: String,
-    /// When it began. Every write that was confirmed before is in it.
-    pub started: Time,
-    /// When it ended.
-    pub finished: Time,
-    /// Size of the data, in bytes.
+    /// Time at which the backup started. It contains all writes acknowledged before this time.
+    pub start_time: Time,
+    /// Time at which the backup completed.
+    pub completion_time: Time,
+    /// Uncompressed size of the data, in bytes.
     pub bytes: u64,
-    /// By how many bytes the store grew: what was new, compressed.
+    /// Number of bytes added to the store, after deduplication and compression.
     pub stored_bytes: u64,
-    /// Of which moment the data is.
+    /// Scope within which the data represents a single point in time: the whole database (Exact),
+    /// each shard (PerShard) or each record (Sample).
+    #[serde(with = "crate::pascal_case")]
+    #[schemars(schema_with = "crate::pascal_case::schema::<Consistency>")]
     pub consistency: Consistency,
-    /// Where in the engine's history it is.
+    /// Position of the backup in the engine's log. The format depends on the engine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// First segment of the log that goes on from it; absent when no log was archived.
+    /// First log segment to replay after this backup. Unset if log archiving was disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
 }

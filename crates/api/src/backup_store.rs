@@ -1,4 +1,4 @@
-//! `BackupStore`: where backups lie. Administrators make them, and offer them to namespaces.
+//! `BackupStore`: a storage location for backups that an administrator provides to namespaces.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,24 @@ use ring::hmac;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::protection::Policy;
+use crate::protection::BackupPolicy;
 use crate::scalar::Scalar;
 
-/// Entry of a store's Secret from which the key of each Database's backups is derived.
+/// Secret key of the store password, from which each Database's encryption key is derived.
 pub const PASSWORD: &str = "password";
-/// Entry with the id of the key for S3.
+/// Secret key of the S3 access key ID.
 pub const ACCESS_KEY_ID: &str = "accessKeyId";
-/// Entry with that key.
+/// Secret key of the S3 secret access key.
 pub const SECRET_ACCESS_KEY: &str = "secretAccessKey";
-/// Entry with the key of an Azure storage account.
+/// Secret key of the Azure storage account key.
 pub const ACCOUNT_KEY: &str = "accountKey";
-/// Entry with the key of a service account of Google's, as JSON.
+/// Secret key of the Google service account key, in JSON format.
 pub const SERVICE_ACCOUNT_KEY: &str = "serviceAccountKey";
 
 const PREFIX: &str = r"^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$";
 
-/// Password of the repository `namespace/name`: HMAC-SHA256 of that under the store's password, in hexadecimal.
+/// Derives the password of the repository `namespace/name`: the hex-encoded HMAC-SHA256 of that
+/// path, keyed with the store password.
 pub fn password_of(repository: &str, store_password: &[u8]) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, store_password.trim_ascii());
     let derived = hmac::sign(&key, repository.as_bytes());
@@ -32,89 +33,108 @@ pub fn password_of(repository: &str, store_password: &[u8]) -> String {
     digits.collect::<Vec<_>>().concat()
 }
 
-/// Where backups lie, and who may put theirs there.
+/// Location, credentials and access rules of the store. Exactly one of `s3`, `gcs`, `azure` and
+/// `claimName` must be set.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "BackupStore",
     plural = "backupstores",
     category = "backlot",
     status = "BackupStoreStatus",
     derive = "PartialEq",
-    doc = "A place for backups, offered to namespaces.",
+    doc = "A storage location for the backups and archived logs of selected namespaces.",
     validation = Rule::new("self.metadata.name.size() <= 63 && !self.metadata.name.contains('.')")
-        .message("metadata.name: at most 63 characters and no dot, because names of pods are made from it"),
+        .message("metadata.name must have at most 63 characters and no dots, because it is used in pod names"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("[has(self.s3), has(self.gcs), has(self.azure), has(self.claim)].exists_one(is, is)")
-        .message("spec: name one place, s3, gcs, azure or claim"),
+    validation = Rule::new("[has(self.s3), has(self.gcs), has(self.azure), has(self.claimName)].exists_one(is, is)")
+        .message("spec: exactly one of s3, gcs, azure and claimName must be set"),
     validation = Rule::new("!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith('https://')")
-        .message("spec.azure.endpoint: an identity needs https, because whoever sees its token can use it"),
+        .message("spec.azure.endpoint must use https if identity is set, to protect the access token"),
     validation = Rule::new("!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials")
-        .message("spec.perNamespaceCredentials: an Azure key or client id is the same for all namespaces. Create a BackupStore for each tenant"),
-    validation = Rule::new("has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claim) && has(oldSelf.claim) && self.claim == oldSelf.claim")
-        .message("spec: the place is immutable, because backups may lie there. Create another BackupStore")
+        .message("spec.perNamespaceCredentials is not supported for Azure. Create a BackupStore for each tenant"),
+    validation = Rule::new("has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claimName) && has(oldSelf.claimName) && self.claimName == oldSelf.claimName")
+        .message("spec: the storage location is immutable, because it may contain backups. Create a new BackupStore")
 )]
 pub struct BackupStoreSpec {
-    /// A bucket of S3, or of a store that speaks its protocol.
+    /// Stores backups in an Amazon S3 or S3-compatible bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
-    /// A bucket of Google Cloud Storage.
+    /// Stores backups in a Google Cloud Storage bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gcs: Option<Gcs>,
-    /// A container of Azure Blob Storage.
+    /// Stores backups in an Azure Blob Storage container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub azure: Option<Azure>,
-    /// Name of a PersistentVolumeClaim in the operator's namespace.
+    /// Stores backups on this PersistentVolumeClaim in the operator's namespace. Several pods mount
+    /// it concurrently. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub claim: Option<String>,
-    /// Name of a Secret in the operator's namespace, with `password`, and `accessKeyId` and `secretAccessKey`
-    /// for S3, `serviceAccountKey` for GCS or `accountKey` for Azure, unless the place has an `identity`. Without the password no backup can be read: keep a copy elsewhere.
-    #[schemars(length(min = 1, max = 253))]
-    pub secret: String,
-    /// Gives the movers of each namespace their own credentials, which can be limited to `PREFIX/NAMESPACE/`: the Secret
-    /// `SECRET.NAMESPACE`, or with `identity` the ServiceAccount `backlot-mover.STORE.NAMESPACE`. For `s3` and `gcs`.
+    pub claim_name: Option<String>,
+    /// Secret in the operator's namespace with the encryption password in the key `password`. If
+    /// the password is lost, no backup can be restored, so keep a copy outside the cluster. Unless
+    /// `identity` is used, the Secret also needs `accessKeyId` and `secretAccessKey` for S3,
+    /// `serviceAccountKey` for GCS, or `accountKey` for Azure.
+    pub secret_ref: StoreSecretRef,
+    /// Uses separate credentials for each namespace, so that access can be limited to
+    /// `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE` or, with `identity`, the
+    /// ServiceAccount `backlot-mover.STORE.NAMESPACE`. Applies to `s3` and `gcs`. Defaults to
+    /// false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub per_namespace_credentials: bool,
-    /// Namespaces that may use the store; `{}` is all.
-    pub namespaces: LabelSelector,
-    /// How Databases of these namespaces are backed up that have no `spec.backup`.
+    /// Selects the namespaces that may use the store. An empty selector matches all namespaces.
+    pub namespace_selector: LabelSelector,
+    /// Backup policy for Databases in the selected namespaces that do not set `spec.backup`. If
+    /// unset, this store schedules no backups for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub default: Option<Policy>,
-    /// Namespaces that may restore backups of others. A namespace that was re-created, or is in another
-    /// Kubernetes cluster, needs an entry from its name to its name.
+    pub default_policy: Option<BackupPolicy>,
+    /// Permissions to restore the backups of another namespace. A grant exposes all data in those
+    /// backups. A namespace that was re-created, or is in another Kubernetes cluster, needs a grant
+    /// with its own name as both source and destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub copies: Vec<Copying>,
-    /// VolumeSnapshotClasses with which these namespaces may make volume snapshots.
+    pub restore_grants: Vec<RestoreGrant>,
+    /// Names of the VolumeSnapshotClasses that the selected namespaces may use for backups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub volume_snapshot_classes: Vec<String>,
-    /// Images that remove personal data from a copy, by the name that `restoreFrom.maskImage` gives.
+    pub volume_snapshot_class_names: Vec<String>,
+    /// Data masking images, by name. A Database selects one with `spec.restoreFrom.maskName`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub masks: BTreeMap<String, Mask>,
-    /// Limits the size of each namespace's backups and logs. Unlimited when absent.
+    /// Limits the size of each namespace's backups and logs. At the limit, backups fail and logs
+    /// are not archived. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<StoreQuota>,
-    /// Number of days that remain restorable, regardless of a Database's `keep`.
+    /// Number of days that remain restorable, regardless of a Database's `spec.backup.retention`.
+    /// There is no minimum by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3660))]
     pub minimum_retention_days: Option<u32>,
-    /// Number of concurrent backups. Half of the slots are reserved for namespaces with no running backup.
-    #[serde(default = "four")]
+    /// Maximum number of concurrent backups. Half of the slots are reserved for namespaces with no
+    /// running backup. Defaults to 4.
+    #[serde(default = "default_max_concurrent_backups")]
     #[schemars(range(min = 1, max = 100))]
-    pub at_once: u32,
+    pub max_concurrent_backups: u32,
 }
 
-/// How much each namespace may store.
+/// Reference to a Secret in the operator's namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreSecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+/// Storage limits per namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreQuota {
-    /// The limit for namespaces without an override, e.g. "100Gi".
+    /// Limit for namespaces without an override, for example "100Gi".
     #[schemars(schema_with = "crate::schema::quantity")]
     pub per_namespace: Scalar,
     /// Limits for individual namespaces.
@@ -122,73 +142,77 @@ pub struct StoreQuota {
     pub overrides: Vec<NamespaceQuota>,
 }
 
-/// The limit for one namespace.
+/// Storage limit for one namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct NamespaceQuota {
     /// Name of the namespace.
     pub namespace: String,
-    /// Its limit, e.g. "2Ti".
+    /// Limit for the namespace, for example "2Ti".
     #[schemars(schema_with = "crate::schema::quantity")]
     pub size: Scalar,
 }
 
-/// Whether a store works.
+/// Observed availability of the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupStoreStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// When the last successful probe ended.
+    /// Time at which the last successful probe completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_probe_time: Option<Time>,
-    /// Ready: the latest probe could write, read and list an object.
+    /// Conditions of the store. Ready is true if the latest probe could write, read and list an
+    /// object.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// A program that runs in the operator's namespace with the binding of a copy in `/bindings/db`. It ends with 0 when
-/// the copy is masked, and may be run again after any failure.
+/// A container that masks personal data in a restored Database. It runs in the operator's namespace
+/// with the connection details mounted at `/bindings/db`, and must exit with code 0 on success. It
+/// must be idempotent, because it is retried after a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Mask {
-    /// Its image.
+    /// Container image reference.
     #[schemars(length(min = 1, max = 512))]
     pub image: String,
-    /// Its command; that of the image when absent.
+    /// Command to run. Defaults to the image's entrypoint.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
 }
 
-fn four() -> u32 {
+fn default_max_concurrent_backups() -> u32 {
     4
 }
 
 impl BackupStoreSpec {
-    /// Where its backups lie.
-    pub fn place(&self) -> Place {
-        let s3 = self.s3.clone().map(Place::S3);
-        let azure = self.azure.clone().map(Place::Azure);
-        let gcs = self.gcs.clone().map(Place::Gcs);
-        s3.or(gcs).or(azure).unwrap_or(Place::Claim)
+    /// Returns the configured storage location.
+    pub fn location(&self) -> StoreLocation {
+        let s3 = self.s3.clone().map(StoreLocation::S3);
+        let azure = self.azure.clone().map(StoreLocation::Azure);
+        let gcs = self.gcs.clone().map(StoreLocation::Gcs);
+        s3.or(gcs).or(azure).unwrap_or(StoreLocation::Claim)
     }
 }
 
-/// Where a mover finds a store.
+/// Storage location, as passed to a mover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Place {
-    /// In a bucket.
+pub enum StoreLocation {
+    /// An S3 bucket.
     S3(S3),
-    /// In a bucket of Google's.
+    /// A Google Cloud Storage bucket.
     Gcs(Gcs),
-    /// In a container.
+    /// An Azure Blob Storage container.
     Azure(Azure),
-    /// In the directory [`crate::job::CLAIM`].
+    /// A volume mounted at [`crate::job::CLAIM`].
     Claim,
 }
 
-impl Place {
-    /// The entries of the store's Secret that open it.
+impl StoreLocation {
+    /// Returns the Secret keys required to access this location.
     pub fn credentials(&self) -> &'static [&'static str] {
         match self {
             Self::S3(S3 { identity: None, .. }) => &[ACCESS_KEY_ID, SECRET_ACCESS_KEY],
@@ -198,7 +222,8 @@ impl Place {
         }
     }
 
-    /// For whom the token of a mover's pod is, where the place wants one. The chart's admission policy names these too.
+    /// Returns the audience of the mover's ServiceAccount token if workload identity is used. The
+    /// chart's admission policy must allow the same audiences.
     pub fn audience(&self) -> Option<String> {
         match self {
             Self::S3(it) => it.identity.as_ref().map(|_| "sts.amazonaws.com".into()),
@@ -212,136 +237,143 @@ impl Place {
     }
 }
 
-/// A bucket.
+/// An Amazon S3 or S3-compatible bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct S3 {
-    /// Its name.
+    /// Name of the bucket. Immutable.
     #[schemars(length(min = 3, max = 63), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
     pub bucket: String,
-    /// Where in it backups lie, e.g. `backlot/production`.
+    /// Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
     #[serde(default)]
     #[schemars(length(max = 253), regex(pattern = PREFIX))]
     pub prefix: String,
-    /// Its region.
-    #[serde(default = "first_region")]
+    /// Region of the bucket. Defaults to `us-east-1`.
+    #[serde(default = "default_region")]
     pub region: String,
-    /// URL of the store, e.g. `https://store.example:9000`; Amazon's for the region when absent.
+    /// URL of the S3 API, for example `https://store.example:9000`. Defaults to the regional AWS
+    /// endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"))]
     pub endpoint: Option<String>,
-    /// Certificates (PEM) of who signed the store's; public authorities are trusted when absent.
+    /// PEM-encoded CA certificates used to verify the endpoint. Defaults to the public CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "-----BEGIN CERTIFICATE-----"))]
-    pub certificate_authority: Option<String>,
-    /// Workload identity in the place of keys.
+    pub ca_bundle: Option<String>,
+    /// Authenticates with workload identity instead of access keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
 }
 
-/// A role that trusts the ServiceAccount `backlot-mover.STORE` of the operator's namespace.
+/// An IAM role that trusts the ServiceAccount `backlot-mover.STORE` in the operator's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
-    /// ARN of the role.
+    /// ARN of the IAM role to assume.
     #[schemars(length(min = 1, max = 2048))]
     pub role: String,
-    /// URL of the service that gives keys for a token; Amazon's for the region when absent.
+    /// URL of the Security Token Service (STS). Defaults to the regional AWS endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"))]
     pub endpoint: Option<String>,
 }
 
-/// A bucket of Google's.
+/// A Google Cloud Storage bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Gcs {
-    /// Its name.
+    /// Name of the bucket. Immutable.
     #[schemars(length(min = 3, max = 222), regex(pattern = r"^[-._a-z0-9]+$"))]
     pub bucket: String,
-    /// Where in it backups lie, e.g. `backlot/production`.
+    /// Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
     #[serde(default)]
     #[schemars(length(max = 253), regex(pattern = PREFIX))]
     pub prefix: String,
-    /// URL of the service; Google's when absent.
+    /// URL of the storage API. Defaults to the Google Cloud endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"))]
     pub endpoint: Option<String>,
-    /// Workload identity federation in the place of a key.
+    /// Authenticates with workload identity federation instead of a service account key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<GcsIdentity>,
 }
 
-/// A provider of a workload identity pool that trusts this Kubernetes cluster.
+/// A workload identity pool provider that trusts this Kubernetes cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct GcsIdentity {
-    /// Its name: `projects/NUMBER/locations/global/workloadIdentityPools/POOL/providers/PROVIDER`.
+    /// Resource name of the provider:
+    /// `projects/NUMBER/locations/global/workloadIdentityPools/POOL/providers/PROVIDER`.
     #[schemars(length(max = 253), regex(pattern = r"^projects/[0-9]+/.*/providers/."))]
     pub provider: String,
-    /// URL of the service that gives a token for a token; Google's when absent.
+    /// URL of the Security Token Service (STS). Defaults to the Google Cloud endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"))]
     pub endpoint: Option<String>,
 }
 
 impl GcsIdentity {
-    /// The provider's full name, as tokens have it.
+    /// Returns the token audience, which is the provider's full resource name.
     pub fn audience(&self) -> String {
         format!("//iam.googleapis.com/{}", self.provider)
     }
 }
 
-/// An identity with a federated credential for the ServiceAccount `backlot-mover.STORE` of the operator's namespace.
+/// An Azure identity with a federated credential for the ServiceAccount `backlot-mover.STORE` in
+/// the operator's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AzureIdentity {
-    /// Id of its tenant.
+    /// Microsoft Entra tenant ID.
     #[schemars(length(max = 253), regex(pattern = r"^[-.a-zA-Z0-9]+$"))]
     pub tenant_id: String,
-    /// Its client id.
+    /// Client ID of the identity.
     #[schemars(length(min = 1, max = 63))]
     pub client_id: String,
-    /// URL of the authority; that of Azure's public cloud when absent.
+    /// URL of the Microsoft Entra authority host. Defaults to the Azure public cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"))]
     pub endpoint: Option<String>,
 }
 
-/// A container of blobs.
+/// An Azure Blob Storage container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Azure {
-    /// Name of the storage account.
+    /// Name of the storage account. Immutable.
     #[schemars(length(max = 24), regex(pattern = r"^[a-z0-9]{3,24}$"))]
     pub account: String,
-    /// Name of the container.
+    /// Name of the container. Immutable.
     #[schemars(length(min = 3, max = 63))]
     pub container: String,
-    /// Where in it backups lie, e.g. `backlot/production`.
+    /// Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
     #[serde(default)]
     #[schemars(length(max = 253), regex(pattern = PREFIX))]
     pub prefix: String,
-    /// URL of the account; that in Azure's public cloud when absent.
+    /// URL of the storage account. Defaults to its endpoint in the Azure public cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"))]
     pub endpoint: Option<String>,
-    /// Workload identity in the place of a key.
+    /// Authenticates with workload identity instead of an account key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<AzureIdentity>,
 }
 
-fn first_region() -> String {
+fn default_region() -> String {
     "us-east-1".to_owned()
 }
 
-/// Leave to restore backups of one namespace in another. Who has it can read all of that data.
+/// Permission to restore the backups of one namespace in another. The destination namespace can
+/// read all of the data, without masking.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Copying {
-    /// Namespace whose backups are read.
-    pub from: String,
-    /// Namespace in which they may be restored.
-    pub to: String,
-    /// UID of that namespace. When absent, any later namespace with the same name has the permission too.
+pub struct RestoreGrant {
+    /// Namespace that owns the backups.
+    pub from_namespace: String,
+    /// Namespace in which the backups may be restored.
+    pub to_namespace: String,
+    /// UID of the destination namespace. If unset, the grant also applies to any future namespace
+    /// with the same name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to_uid: Option<String>,
+    pub to_namespace_uid: Option<String>,
 }

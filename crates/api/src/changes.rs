@@ -1,60 +1,69 @@
-//! When edits of a Database are carried out, and what waits for a person.
+//! Approval and scheduling of changes to a Database.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// When edits are carried out.
+/// Controls when changes to the spec are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChangePolicy {
-    /// Manual: every plan waits until the annotation backlot.dev/approved has its hash. Automatic, also when absent: only
-    /// one with a point of no return or smaller volumes does.
+    /// Which plans require approval. With Automatic, the default, only plans that are irreversible
+    /// or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation
+    /// `backlot.dev/approved` to `status.pendingPlan.hash`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<Approval>,
-    /// When members may be restarted or moved for an edit; always when absent. Healing does not wait for it.
+    /// Period in which a change may restart or move members. By default there is no restriction.
+    /// Recovery from failures does not wait for the window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<Window>,
-    /// A point of no return waits for a backup that is not older than this, e.g. "1h".
+    pub maintenance_window: Option<MaintenanceWindow>,
+    /// Blocks an irreversible change until there is a backup no older than this duration, for
+    /// example "1h". By default no backup is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 32))]
+    #[schemars(schema_with = "crate::schema::duration")]
     pub backup_max_age: Option<String>,
 }
 
 impl ChangePolicy {
-    pub(crate) fn is_absent(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Whether plans wait for a person.
+/// Which plans require approval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Approval {
-    /// Only those that cannot be taken back.
+    /// Only plans that are irreversible or shrink volumes require approval.
     Automatic,
-    /// All.
+    /// Every plan requires approval.
     Manual,
 }
 
-/// A maintenance window.
+/// A recurring period in which disruptive changes are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Window {
-    /// When it opens, as for cron, in UTC: "0 2 * * SUN".
-    #[schemars(length(min = 1, max = 128))]
+#[serde(rename_all = "camelCase")]
+pub struct MaintenanceWindow {
+    /// Start of the window as a cron expression, for example "0 2 * * SUN". It is evaluated in
+    /// `timeZone`.
+    #[schemars(schema_with = "crate::schema::cron")]
     pub schedule: String,
-    /// How long it stays open, e.g. "4h".
-    #[schemars(length(min = 1, max = 32))]
+    /// IANA time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub time_zone: Option<String>,
+    /// Length of the window, for example "4h". From 1m to 366d.
+    #[schemars(schema_with = "crate::schema::duration")]
     pub duration: String,
 }
 
-/// A plan that waits.
+/// A plan that is waiting for approval or for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HeldPlan {
-    /// What the annotation backlot.dev/approved must say.
+pub struct PendingPlan {
+    /// Identifier of the plan. Set the annotation `backlot.dev/approved` to it to approve the plan.
     pub hash: String,
-    /// What it changes.
+    /// Human-readable list of the planned changes.
     pub changes: Vec<String>,
-    /// When it cannot be taken back any more, and why.
+    /// When and why the plan becomes irreversible. Not set if it can be rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_of_no_return: Option<String>,
 }

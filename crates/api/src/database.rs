@@ -1,55 +1,57 @@
-//! `Database`: what a user wants, the same for every type.
+//! The `Database` resource, which has the same schema for every engine.
 
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::DurabilityLevel;
 pub use backlot_standard::result::Disruption;
-pub use backlot_standard::status::Warning;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
-pub use crate::changes::{Approval, ChangePolicy, HeldPlan, Window};
+pub use crate::changes::{Approval, ChangePolicy, MaintenanceWindow, PendingPlan};
 use crate::database_quota::Footprint;
 pub use crate::exposure::{Exposure, ExposureType};
 pub use crate::failover::Failover;
 pub use crate::group::{
-    Change, ChangeKind, Founder, GroupStatus, MemberRecord, Revision, UpgradeRecord,
+    BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
-use crate::metadata::InheritedMetadata;
+use crate::metadata::{InheritedMetadata, Metadata};
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
 pub use crate::tls::{IssuerRef, Rotation, RotationStatus, Tls, TlsMode, TlsStatus};
+pub use crate::warning::Warning;
 
-/// What a user wants of a database cluster.
+/// Desired state of a database cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "Database",
     plural = "databases",
     shortname = "db",
     category = "backlot",
     namespaced,
+    selectable = ".spec.className",
     status = "DatabaseStatus",
     derive = "PartialEq",
-    doc = "A database cluster. spec is the truth: scale, configure and pause by editing it.",
+    doc = "A database cluster. Edit the spec to scale, configure, upgrade or stop it.",
     validation = Rule::new("self.metadata.name.size() <= 32")
-        .message("metadata.name: at most 32 characters, because members' names are made from it"),
+        .message("metadata.name: must have at most 32 characters, because member names are derived from it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z][-a-z0-9]*$')")
-        .message("metadata.name: a letter first, then a-z, 0-9 and -, because its Service has the same name"),
+        .message("metadata.name: must start with a letter and contain only a-z, 0-9 and -, because it is used as a Service name"),
     validation = Rule::new("!self.metadata.name.matches('-(ro|members|cluster|binding|[0-9]+-external)$')")
-        .message("metadata.name: the endings -ro, -members, -cluster, -binding and -NUMBER-external belong to a Database's own Services and Secrets"),
+        .message("metadata.name: the suffixes -ro, -members, -cluster, -binding and -NUMBER-external are reserved for generated Services and Secrets"),
     scale(
         spec_replicas_path = ".spec.members",
         status_replicas_path = ".status.members",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Class", type_ = "string", json_path = ".spec.class"),
+    printcolumn(name = "Class", type_ = "string", json_path = ".spec.className"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
-    printcolumn(name = "Members", type_ = "string", json_path = ".status.readyMembers"),
+    printcolumn(name = "Members", type_ = "integer", json_path = ".status.desiredMembers"),
+    printcolumn(name = "Ready-Members", type_ = "integer", json_path = ".status.readyMembers"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.summary"),
@@ -58,227 +60,312 @@ pub use crate::tls::{IssuerRef, Rotation, RotationStatus, Tls, TlsMode, TlsStatu
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.restoreFrom) || has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom")
-        .message("spec.restoreFrom says what a Database begins with, and can only be removed. Create another Database"),
-    validation = Rule::new("!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskImage) || has(self.restoreFrom)")
-        .message("spec.restoreFrom stays where it has a maskImage: without it data might be reached that is not masked")
+        .message("spec.restoreFrom cannot be added or changed after creation; it can only be removed. Create a new Database"),
+    validation = Rule::new("!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskName) || has(self.restoreFrom)")
+        .message("spec.restoreFrom cannot be removed if it has a maskName, because that could expose unmasked data")
 )]
 pub struct DatabaseSpec {
-    /// Name of the DatabaseClass. Immutable. List them with kubectl get databaseclasses.
+    /// Name of the DatabaseClass, which selects the engine. Immutable. List the classes with
+    /// `kubectl get databaseclasses`.
     #[schemars(length(min = 1, max = 63))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("spec.class is immutable; create \
+    #[x_kube(validation = Rule::new("self == oldSelf").message("spec.className is immutable; create \
                                                                 another Database and move the data"))]
-    pub class: String,
-    /// Version of the class; its default when absent. Another one is an upgrade.
+    pub class_name: String,
+    /// One of the versions in the DatabaseClass. A new Database defaults to the default version of
+    /// the class. Changing it starts an upgrade, which may be irreversible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub version: Option<String>,
-    /// Members of each group, of every component that a cluster always has; the type's default when
-    /// absent.
+    /// Number of members (replicas) in each group of every required component. The database image
+    /// defines the default and the allowed values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub members: Option<u32>,
-    /// CPU and memory of each member.
+    /// CPU and memory of each member. A change causes a rolling restart, unless it is an increase
+    /// that the engine can apply in place.
     #[serde(default)]
     pub resources: Resources,
-    /// Volume of each member.
+    /// Persistent storage of each member.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self.accessMode == oldSelf.accessMode").message("spec.storage.accessMode is immutable"))]
     pub storage: Storage,
-    /// Settings of the engine, by key. What there is, with limits and defaults: kubectl get
-    /// databaseimages -o yaml.
+    /// Engine settings by name. Some changes cause a rolling restart. List the settings with
+    /// `kubectl backlot explain CLASS`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
-    /// What an acknowledged write survives. When absent the type's first level; with two members
-    /// Async, where the type has it, so that the loss of one does not stop writes.
+    /// Durability of acknowledged writes. With Async, a failover can lose them. With Quorum, they
+    /// are replicated before they are acknowledged. Defaults to the first level that the image
+    /// lists. With two members it defaults to Async, if supported, so that losing one member does
+    /// not block writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::durability")]
     pub durability: Option<DurabilityLevel>,
-    /// Timeouts of failure detection.
-    #[serde(default, skip_serializing_if = "Failover::is_absent")]
+    /// Failure detection timeouts. Changes apply without a restart.
+    #[serde(default, skip_serializing_if = "Failover::is_empty")]
     pub failover: Failover,
-    /// TLS of clients and members.
-    #[serde(default, skip_serializing_if = "Tls::is_absent")]
+    /// TLS for client connections and for traffic between members.
+    #[serde(default, skip_serializing_if = "Tls::is_empty")]
     pub tls: Tls,
-    /// When Backlot's own keys and the passwords of the type's own users are replaced; never when absent.
-    #[serde(default, skip_serializing_if = "Rotation::is_absent")]
+    /// Rotation of Backlot's internal keys and of the passwords of built-in users. By default they
+    /// are not rotated.
+    #[serde(default, skip_serializing_if = "Rotation::is_empty")]
     pub rotation: Rotation,
-    /// How clients outside Kubernetes get in; they do not when absent.
+    /// Access for clients outside the Kubernetes cluster. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposure: Option<Exposure>,
-    /// Where members may run.
+    /// Scheduling constraints for member pods.
     #[serde(default)]
     #[x_kube(validation = Rule::new("has(self.zoneLabel) == has(oldSelf.zoneLabel) && \
                                      (!has(self.zoneLabel) || self.zoneLabel == \
-                                     oldSelf.zoneLabel)").message("spec.placement.zoneLabel is immutable: engines keep their zones"))]
+                                     oldSelf.zoneLabel)").message("spec.placement.zoneLabel is immutable, because engines persist the zone of each member"))]
     pub placement: Placement,
-    /// Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing
-    /// objects are updated without a restart.
+    /// Labels and annotations for member pods. They override `inheritedMetadata`. A change causes a
+    /// rolling restart.
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    pub pod_metadata: Metadata,
+    /// Labels and annotations for the pods, volume claims, Services and other objects of this
+    /// Database. Existing objects are updated without a restart. Annotation keys must be listed in
+    /// the chart value `allow.metadataKeys`.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
     pub inherited_metadata: InheritedMetadata,
-    /// When edits are carried out: approval, and a maintenance window.
-    #[serde(default, skip_serializing_if = "ChangePolicy::is_absent")]
+    /// Approval policy and maintenance window for changes to the spec.
+    #[serde(default, skip_serializing_if = "ChangePolicy::is_empty")]
     pub changes: ChangePolicy,
-    /// Whether the operator leaves the database alone: it observes and keeps routes, and changes
-    /// nothing else.
+    /// Suspends reconciliation. Members keep running, and the operator only updates the status and
+    /// Service endpoints. Defaults to false.
     #[serde(default)]
     pub paused: bool,
-    /// Whether no member runs. Volumes and credentials stay, and it starts again as the same cluster.
+    /// Stops all members, which makes the database unavailable. Volumes and credentials are kept
+    /// for the next start. Defaults to false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped: bool,
-    /// What becomes of the volumes and credentials when the Database is deleted. It counts as soon as
-    /// the operator has seen it.
+    /// With Delete, deleting the Database also deletes its data volumes and credentials. With
+    /// Retain, the default, they are kept. A change takes effect once the operator has observed it.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
-    /// Where and when it is backed up.
+    /// Backup store, schedule and retention. If unset, the `defaultPolicy` of a BackupStore
+    /// available to the namespace applies. Without either, no backups are scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSettings>,
-    /// A backup that it begins with, instead of nothing.
+    /// Backup or volume snapshot to bootstrap the database from. It can only be set at creation. By
+    /// default the database starts empty. Removing this field before the restore completes leaves
+    /// an empty or partial database. It cannot be removed if `maskName` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = Rule::new("!has(self.backup) || !has(self.volumeSnapshot)").message("spec.restoreFrom: set backup or volumeSnapshot, not both"))]
+    #[x_kube(validation = Rule::new("!has(self.backupName) || !has(self.volumeSnapshotName)").message("spec.restoreFrom: set backupName or volumeSnapshotName, not both"))]
     pub restore_from: Option<RestoreFrom>,
-    /// Deviations of single components.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("maxProperties" = 8))]
-    pub components: BTreeMap<String, ComponentOverride>,
+    /// Overrides for individual components of the engine, keyed by name. A JSON merge patch
+    /// replaces the whole list, and omitted components lose their overrides.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 8),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
+    )]
+    pub components: Vec<ComponentOverride>,
 }
 
-/// CPU and memory of a member. Requests equal limits unless cpuRequest is set.
+impl DatabaseSpec {
+    /// Returns the overrides for the named component.
+    pub fn component(&self, name: &str) -> Option<&ComponentOverride> {
+        self.components.iter().find(|it| it.name == name)
+    }
+
+    /// Returns the overrides for the named component, adding an empty entry if there is none.
+    pub fn component_or_insert(&mut self, name: &str) -> &mut ComponentOverride {
+        let index = self.components.iter().position(|it| it.name == name);
+        let index = index.unwrap_or_else(|| {
+            self.components.push(ComponentOverride {
+                name: name.to_owned(),
+                ..ComponentOverride::default()
+            });
+            self.components.len() - 1
+        });
+        &mut self.components[index]
+    }
+}
+
+/// Compute resources of a member. Memory is never overcommitted, because engines size themselves
+/// from the limit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// CPU limit in cores, e.g. "500m" or "2".
+    /// Resources reserved for each member. Each request defaults to its limit. If neither CPU value
+    /// is set, the installation's default CPU request applies. If both memory values are set, they
+    /// must be equal.
+    #[serde(default, skip_serializing_if = "ResourceList::is_empty")]
+    pub requests: ResourceList,
+    /// Maximum resources of each member. CPU is unlimited by default. Memory defaults to
+    /// `requests.memory`, or else to the minimum that the image requires.
+    #[serde(default, skip_serializing_if = "ResourceList::is_empty")]
+    pub limits: ResourceList,
+}
+
+/// Amounts of CPU and memory.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ResourceList {
+    /// CPU in cores, for example "500m" or "2".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub cpu: Option<Scalar>,
-    /// CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::quantity")]
-    pub cpu_request: Option<Scalar>,
-    /// Bytes, e.g. "2Gi".
+    /// Memory in bytes, for example "2Gi".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub memory: Option<Scalar>,
 }
 
-/// Volume of a member.
+impl ResourceList {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Persistent storage of a member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow; for smaller ones members are moved, after an approval.
+    /// Size of each volume, for example "20Gi". Defaults to 1Gi. An increase expands existing
+    /// volumes. A decrease requires approval and moves members to new volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub size: Option<Scalar>,
-    /// Name of the StorageClass; the cluster's default when absent. For another one members are moved.
+    /// Name of the StorageClass. Defaults to the Kubernetes cluster's default class. Changing it
+    /// moves members to new volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
-    pub class_name: Option<String>,
-    /// Who may mount a volume: every pod of one node, or one pod of the whole cluster, which not every
-    /// storage driver offers. Immutable.
+    pub storage_class_name: Option<String>,
+    /// Access mode of the volumes: ReadWriteOnce (the default) or ReadWriteOncePod, which requires
+    /// support from the storage driver. Immutable.
     #[serde(default)]
     pub access_mode: AccessMode,
-    /// Volumes grow by themselves; size is the least that they have.
+    /// Expands volumes automatically as they fill up; `size` is then the minimum. Disabled by
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_grow: Option<AutoGrow>,
 }
 
-/// When one volume of a component fills up, all get a step more.
+/// Automatic volume expansion. When one member's volume reaches the threshold, that volume is
+/// expanded in every member of the group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct AutoGrow {
-    /// Percent of a volume in use at which it grows: 80, 90 or 95; 80 when absent.
+    /// Volume usage that triggers an expansion, in percent, from 50 to 95. Defaults to 80.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("enum" = [80, 90, 95]))]
-    pub threshold: Option<u8>,
-    /// By how much, e.g. "10Gi".
+    #[schemars(range(min = 50, max = 95))]
+    pub threshold_percent: Option<u8>,
+    /// Capacity added by each expansion, for example "10Gi". At least 1Mi.
     #[schemars(schema_with = "crate::schema::quantity")]
-    pub step: Scalar,
-    /// Up to which size.
+    pub increment: Scalar,
+    /// Size at which automatic expansion stops. Must not be less than the configured volume size.
     #[schemars(schema_with = "crate::schema::quantity")]
-    pub max: Scalar,
+    pub max_size: Scalar,
 }
 
-/// Access modes of volumes, in Kubernetes' words.
+/// Access mode of a persistent volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AccessMode {
-    /// Pods of one node.
+    /// Pods on a single node can mount the volume.
     #[default]
     ReadWriteOnce,
-    /// One pod: the storage driver itself keeps a second one out.
+    /// Only one pod can mount the volume.
     ReadWriteOncePod,
 }
 
-/// What becomes of volumes and credentials.
+/// Whether volumes and credentials are deleted with the Database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// They stay; a Database of the same name and class takes them back.
+    /// Volumes and credentials are kept. A new Database with the same name and class adopts them.
     #[default]
     Retain,
-    /// They are deleted, after the pods.
+    /// The data is lost: volumes and credentials are deleted after the pods.
     Delete,
 }
 
-/// Deviations of one component from the fields of the same name above.
+/// Overrides of the top-level spec fields for one component.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ComponentOverride {
-    /// Members of each group of the component; 0 where the type can do without it.
+    /// Name of a component that the database image defines.
+    #[schemars(length(min = 1, max = 63))]
+    pub name: String,
+    /// Number of members in each group of the component. Only optional components accept 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 99))]
     pub members: Option<u32>,
-    /// CPU and memory of each member.
+    /// CPU and memory of each member. Replaces `spec.resources` entirely for this component.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
-    /// Size of each volume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "crate::schema::quantity")]
-    pub storage_size: Option<Scalar>,
-    /// Settings, merged over those above.
+    /// Persistent storage of each member of the component.
+    #[serde(default, skip_serializing_if = "ComponentStorage::is_empty")]
+    pub storage: ComponentStorage,
+    /// Engine settings, merged over `spec.config`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
 }
 
-/// What is. Written only when it changes.
+/// Storage overrides for one component.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ComponentStorage {
+    /// Size of each volume, for example "20Gi". Defaults to `spec.storage.size`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub size: Option<Scalar>,
+}
+
+impl ComponentStorage {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Observed state of the Database. Fields marked as internal are controller bookkeeping and can
+/// change in any release. Do not edit them or depend on them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatabaseStatus {
-    /// Generation of the spec that this status describes.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Progress of the stop, while `spec.stopped` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop: Option<crate::protection::StopStatus>,
-    /// Identity of the cluster: the Database's UID, or that of the earlier Database whose volumes
-    /// it took back.
+    /// Unique ID of the database cluster. It differs from `metadata.uid` after the Database adopts
+    /// retained volumes or is restored in place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_uid: Option<String>,
-    /// Engine version that members run.
+    /// Engine version that the members run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Version of the class that was chosen at creation or by the last upgrade.
+    /// Name of the DatabaseClass version selected at creation or by the last upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class_version: Option<String>,
-    /// Image that members run, pinned by digest.
+    /// Image that the members run, pinned by digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Members that are part of the engine's membership.
+    /// Current number of members, as reported by the scale subresource.
     pub members: u32,
-    /// Ready of wanted members, e.g. `3/3`.
+    /// Number of ready members across all components. Absent while the members are not observed,
+    /// for example when the database is stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ready_members: Option<String>,
-    /// Member that takes writes, when there is just one.
+    pub ready_members: Option<u32>,
+    /// Desired number of members across all components. Absent when `readyMembers` is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub desired_members: Option<u32>,
+    /// Name of the member that accepts writes (the primary), if there is exactly one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// One line for people.
+    /// Human-readable summary of the state. Automation should use `conditions` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
-    /// Label selector of the members' pods, for /scale.
+    /// Label selector of the member pods, as reported by the scale subresource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Secret with everything an application needs to connect (Service Binding).
+    /// Secret with the connection details for applications, in the Service Binding format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binding: Option<BindingReference>,
-    /// The last spec that was accepted: what members follow while a later one is refused.
+    /// Internal, not covered by API compatibility. The last accepted spec, which stays in effect
+    /// while a newer spec is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::any_object")]
     pub accepted_spec: Option<Box<DatabaseSpec>>,
@@ -288,49 +375,54 @@ pub struct DatabaseStatus {
     /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied_settings: Vec<String>,
-    /// What that spec reserves, as quotas count it.
+    /// Resources that the database reserves. They count against each applicable DatabaseQuota.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub footprint: Option<Footprint>,
-    /// Groups and their members.
+    /// Replication groups and their members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<GroupStatus>,
-    /// When the last Operation was made that restarts all members.
+    /// Internal, not covered by API compatibility. Creation time of the last DatabaseOperation that
+    /// requested a restart of all members.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub restart_ordered: Option<Time>,
-    /// The plan that waits for an approval or a backup.
+    pub restart_request_time: Option<Time>,
+    /// Change plan that is waiting for approval or for a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub plan: Option<HeldPlan>,
-    /// Hash of the last plan that was approved and begun.
+    pub pending_plan: Option<PendingPlan>,
+    /// Hash of the last change plan that was approved and started.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_approved: Option<String>,
-    /// Who led last, and since when.
+    pub last_approved_plan: Option<String>,
+    /// The most recently observed leader. It remains set while the database has no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_leader: Option<LastLeader>,
-    /// The last Operations that must not be taken up twice, the oldest first.
+    /// Internal, not covered by API compatibility. Recent DatabaseOperations that must not run
+    /// again, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub requests: Vec<TakenRequest>,
-    /// How far members are with TLS, where the type has it.
+    pub processed_requests: Vec<ProcessedRequest>,
+    /// State of TLS on the members. Absent if the image does not support TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
-    /// Highest serial number seen in the cluster's Secret. A Secret with a lower one is an outdated copy.
+    /// Internal, not covered by API compatibility. Highest serial number observed in the cluster
+    /// Secret. A Secret with a lower number is an outdated copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_serial: Option<u64>,
-    /// How far `spec.rotation` is.
+    /// Progress of the credential rotation configured in `spec.rotation`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationStatus>,
-    /// Its link to another Database; kubectl get linkhalf says more.
+    /// The link to another Database, if any. For details, run `kubectl get localdatabaselink`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::Linked>,
-    /// Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
+    /// Host and port for clients outside the Kubernetes cluster. Set when the endpoint is ready.
+    /// DNS records are managed by external-dns and can appear later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_address: Option<String>,
-    /// What can be restored.
+    /// Backup and restore status, including the recovery window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<ProtectionStatus>,
     /// Warnings from the database image. They do not affect the conditions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
+    /// Current conditions, including `Ready`, `Available`, `Progressing`, `Degraded`, `UpToDate`
+    /// and `Encrypted`. `Protected` reports on backups, and `Restored` on a restore.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
@@ -342,7 +434,7 @@ impl Database {
     }
 }
 
-/// Name of the binding Secret, in the Database's namespace.
+/// Reference to the binding Secret in the namespace of the Database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BindingReference {
@@ -350,25 +442,26 @@ pub struct BindingReference {
     pub name: String,
 }
 
-/// The last switchover or failover that the operator saw.
+/// The most recent leader change that the operator observed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct LastLeader {
-    /// The member.
+    /// Name of the leader.
     pub member: String,
-    /// Who led before it; absent for the first.
+    /// Name of the previous leader. Absent for the first leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub after: Option<String>,
-    /// When it was first seen to lead.
-    pub since: Time,
+    pub previous_member: Option<String>,
+    /// Time when the operator first observed this member as the leader.
+    pub start_time: Time,
 }
 
-/// An Operation that was taken up.
+/// A DatabaseOperation that the operator has started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TakenRequest {
-    /// Its UID.
+pub struct ProcessedRequest {
+    /// UID of the DatabaseOperation.
     pub uid: String,
-    /// Its `spec.requestId`.
+    /// The `spec.requestId` of the DatabaseOperation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
 }

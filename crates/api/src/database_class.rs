@@ -1,23 +1,23 @@
-//! `DatabaseClass`: a database type, as a list of image versions.
+//! `DatabaseClass`: a database type, defined by a list of image versions.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A database type: images that follow the Database Image Standard.
+/// The versions of a database type and their images.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "DatabaseClass",
     plural = "databaseclasses",
     shortname = "dbc",
     category = "backlot",
     status = "DatabaseClassStatus",
     derive = "PartialEq",
-    doc = "A database type: a list of images that follow the Database Image Standard. Databases \
-           name it in spec.class.",
+    doc = "DatabaseClass defines a database type as a list of images that follow the Database \
+           Image Standard. A Database selects its class with spec.className.",
     printcolumn(name = "Engine", type_ = "string", json_path = ".status.engine"),
     printcolumn(
         name = "Versions",
@@ -41,84 +41,111 @@ use serde::{Deserialize, Serialize};
     )
 )]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("!has(self.defaultVersion) || self.versions.exists(v, v.version == self.defaultVersion)")
+        .message("spec.defaultVersion must be listed in spec.versions")
+)]
 pub struct DatabaseClassSpec {
-    /// Images of this type, newest last. A Database without spec.version takes the default.
+    /// Available versions, ordered from oldest to newest.
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["version".into()]))]
     pub versions: Vec<ClassVersion>,
-    /// Names of image pull Secrets: in the operator's namespace for the inspection, in a Database's
-    /// namespace for its pods.
+    /// Version for new Databases that do not set `spec.version`. Must be listed in `versions`.
+    /// Defaults to the last version that is not deprecated, or the last version if all are.
+    /// Changing it does not upgrade existing Databases; those on an earlier version report
+    /// `UpToDate=False`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub default_version: Option<String>,
+    /// Secrets for pulling the images. They must exist in the operator's namespace, where images
+    /// are inspected, and in the namespace of each Database of this class.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub image_pull_secrets: Vec<String>,
+    pub image_pull_secrets: Vec<PullSecretRef>,
 }
 
-/// One image of a type.
+/// Reference to an image pull Secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PullSecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+impl PullSecretRef {
+    /// Returns the names of the referenced Secrets.
+    pub fn names(references: &[Self]) -> Vec<String> {
+        references.iter().map(|it| it.name.clone()).collect()
+    }
+}
+
+/// A version of a database type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClassVersion {
-    /// The version as Databases name it, e.g. "15" or "15.18".
+    /// Name that a Database uses in `spec.version`, for example "15" or "15.18".
     #[schemars(length(min = 1, max = 63))]
     pub version: String,
-    /// The image. A tag is resolved once and pinned by digest.
+    /// Container image reference. A tag is resolved once and pinned by digest. Changing the
+    /// reference updates all Databases on this version.
     #[schemars(length(min = 1, max = 512))]
     pub image: String,
-    /// Whether new Databases take it; those on an earlier one are not UpToDate. Without any, the last that is not
-    /// deprecated is the default.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub default: bool,
-    /// Whether Databases should leave it. They go on running.
+    /// Marks the version as deprecated. Databases that use it keep running and report
+    /// `UpToDate=False`. Defaults to false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deprecated: bool,
 }
 
 impl DatabaseClassSpec {
-    /// The version that a new Database takes unless it names one.
+    /// Returns the version for a new Database that does not set `spec.version`.
     pub fn default_version(&self) -> Option<&ClassVersion> {
+        let named = self.default_version.as_ref();
         self.versions
             .iter()
-            .max_by_key(|it| (it.default, !it.deprecated))
+            .max_by_key(|it| (named == Some(&it.version), !it.deprecated))
     }
 }
 
-/// What the operator knows about the images of a class.
+/// Observed state of a DatabaseClass.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatabaseClassStatus {
-    /// Generation of the spec that this status describes.
+    /// The `metadata.generation` that this status was computed from.
     pub observed_generation: Option<i64>,
-    /// The engine that the images name.
+    /// Name of the engine, from the image manifests.
     pub engine: Option<String>,
-    /// Usable versions, for people.
+    /// Human-readable list of the usable versions.
     pub versions_summary: Option<String>,
-    /// What inspection found, by version.
+    /// Inspection result for each version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<InspectedVersion>,
-    /// Ready: at least one version is usable, and every version was inspected.
+    /// `Ready` is true when every version has been inspected and at least one is usable.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// What inspection found in one image; its manifest is in the DatabaseImage of `pinnedImage`.
+/// Result of inspecting an image. The manifest is stored in the DatabaseImage of `pinnedImage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InspectedVersion {
-    /// The version, as in spec.
+    /// Name of the version in `spec.versions`.
     pub version: String,
-    /// The image reference that was inspected, as in spec.
+    /// Image reference from `spec.versions` that was inspected.
     pub image: String,
-    /// The reference that members run: name and digest.
+    /// Image reference, pinned by digest, that members run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pinned_image: Option<String>,
-    /// The engine's name in that image.
+    /// Name of the engine in the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
-    /// The engine's version in that image.
+    /// Version of the engine in the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine_version: Option<String>,
-    /// Why the image cannot be used.
+    /// Reason why the image cannot be used. Unset for a usable image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Version of the image standard that the image requires, if the operator does not support it.
+    /// Version of the image standard that the image requires. Set only if the operator does not
+    /// support that version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required_standard: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! `DatabaseImage`: what an image says of itself, by digest. It outlives the class that named the
-//! image, for the databases that run it.
+//! `DatabaseImage`: the manifest of an inspected image, identified by digest. It outlives the
+//! DatabaseClass that listed the image, because Databases may still run that image.
 
 use backlot_standard::manifest::Manifest;
 use kube::CustomResource;
@@ -7,19 +7,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Shared;
+use crate::database_class::PullSecretRef;
 
-/// An image that was inspected. Written by the operator, never changed; made again when it is deleted
-/// while members run the image.
+/// Result of inspecting an image. The operator recreates a deleted DatabaseImage while members
+/// still run the image.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "DatabaseImage",
     plural = "databaseimages",
     shortname = "dbi",
     category = "backlot",
     derive = "PartialEq",
-    doc = "An inspected image of a database type: its manifest with all settings. Written by the operator.",
+    doc = "DatabaseImage stores the manifest of an inspected database image, including its \
+           supported settings. The operator creates it. Do not edit it.",
     printcolumn(name = "Engine", type_ = "string", json_path = ".spec.manifest.engine"),
     printcolumn(
         name = "Version",
@@ -40,15 +42,15 @@ use crate::Shared;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct DatabaseImageSpec {
-    /// The image, pinned by digest.
+    /// Image reference, pinned by digest.
     pub image: String,
-    /// Names of the image pull Secrets with which it was read.
+    /// Image pull Secrets of the DatabaseClass at the time of the inspection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub image_pull_secrets: Vec<String>,
-    /// The image's manifest.
+    pub image_pull_secrets: Vec<PullSecretRef>,
+    /// Manifest of the image, as defined by the Database Image Standard.
     #[schemars(schema_with = "crate::schema::any_object")]
     pub manifest: Shared<Manifest>,
-    /// Verbs that the image has.
+    /// Verbs (lifecycle hooks) that the image implements.
     #[serde(default)]
     pub verbs: Vec<String>,
 }

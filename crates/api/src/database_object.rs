@@ -1,4 +1,4 @@
-//! `DatabaseObject`: something within a Database, such as a topic or an extension.
+//! `DatabaseObject`: an object inside a Database, such as a topic or an extension.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::Scalar;
 use crate::database::DeletionPolicy;
 
-/// An object in the type's own terms.
+/// Desired state of an object in the engine.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "DatabaseObject",
     plural = "databaseobjects",
     shortname = "dbobject",
@@ -22,8 +22,12 @@ use crate::database::DeletionPolicy;
     namespaced,
     status = "DatabaseObjectStatus",
     derive = "PartialEq",
-    doc = "Something within a Database, such as a topic. It is applied when its spec changes; what is changed by hand is shown.",
-    printcolumn(name = "Database", type_ = "string", json_path = ".spec.database"),
+    doc = "DatabaseObject is an object inside a Database, such as a topic. The operator applies \
+           it when its spec changes. Manual changes in the engine are reported as drift and are \
+           not reverted.",
+    selectable = ".spec.databaseName",
+    printcolumn(name = "Database", type_ = "string", json_path = ".spec.databaseName"),
+    printcolumn(name = "Type", type_ = "string", json_path = ".spec.type"),
     printcolumn(
         name = "Ready",
         type_ = "string",
@@ -42,62 +46,68 @@ use crate::database::DeletionPolicy;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.database == oldSelf.database && self.kind == oldSelf.kind && (has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name : !has(oldSelf.name))")
-        .message("spec.database, spec.kind and spec.name are immutable. Create another DatabaseObject")
+    validation = Rule::new("self.databaseName == oldSelf.databaseName && self.type == oldSelf.type && (has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name : !has(oldSelf.name))")
+        .message("spec.databaseName, spec.type and spec.name are immutable. Create another DatabaseObject")
 )]
 pub struct DatabaseObjectSpec {
-    /// Name of the Database, in the same namespace. Immutable.
+    /// Name of the Database in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 32))]
-    pub database: String,
-    /// What it is: kubectl backlot explain TYPE. Immutable.
+    pub database_name: String,
+    /// Type of the object, for example `topic`. `kubectl backlot explain CLASS` lists the supported
+    /// types. Immutable.
     #[schemars(length(min = 1, max = 32))]
-    pub kind: String,
-    /// Name in the engine; when absent the resource's own. Immutable.
+    #[serde(rename = "type")]
+    pub type_: String,
+    /// Name of the object in the engine. Defaults to `metadata.name`. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub name: Option<String>,
-    /// Its settings. Those that are not named stay as they are.
+    /// Settings of the object. Some changes, such as a shorter retention, delete data. Settings
+    /// that are not listed keep their current values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
-    /// A new value applies the spec again, over what was changed by hand.
+    /// Set a new value to apply the spec again. This overwrites manual changes to the settings in
+    /// `config`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub request_id: Option<String>,
-    /// Retain leaves the object in the engine when this resource is deleted; Delete drops it, with its data.
+    /// With `Delete`, deleting this resource drops the object and its data. With `Retain`, the
+    /// object stays in the engine. Defaults to `Retain`.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
 
-/// What the engine has said.
+/// Observed state of a DatabaseObject.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatabaseObjectStatus {
-    /// Generation of the spec that this status describes.
+    /// The `metadata.generation` that this status was computed from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What was applied last.
+    /// Record of the spec that was last applied. For internal use by the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied: Option<Applied>,
-    /// Ready: the engine had it as declared when it was asked last.
+    /// `Ready` is true if the object in the engine matched the spec at the last check.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// A spec that the engine has confirmed.
+/// Record of a spec that was applied in the engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Applied {
-    /// In which cluster.
+    /// The Database's `status.clusterUid` when the spec was applied.
     pub cluster_uid: String,
-    /// To which object, by the engine's id; no other is dropped.
+    /// The engine's identifier of the object. An object with a different identifier is never
+    /// dropped.
     pub id: String,
-    /// Hash of `config` and `requestId`.
+    /// Hash of `spec.config` and `spec.requestId`.
     pub digest: String,
 }
 
 impl DatabaseObject {
-    /// Its name in the engine.
+    /// Returns the name of the object in the engine: `spec.name`, or else `metadata.name`.
     pub fn engine_name(&self) -> String {
         self.spec.name.clone().unwrap_or_else(|| self.name_any())
     }

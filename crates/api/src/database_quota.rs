@@ -1,4 +1,4 @@
-//! `DatabaseQuota`: what the Databases of a namespace may take together.
+//! `DatabaseQuota`: limits on the total resources of the Databases in a namespace.
 
 use std::iter::Sum;
 use std::ops::Add;
@@ -9,55 +9,102 @@ use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
 
-/// Limits; what is absent is not limited. Where a namespace has several quotas, all hold.
+/// Limits for a namespace. An unset field means no limit. If a namespace has several quotas, all of
+/// them apply.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "DatabaseQuota",
     plural = "databasequotas",
     shortname = "dbquota",
     category = "backlot",
     namespaced,
+    status = "DatabaseQuotaStatus",
     derive = "PartialEq",
-    doc = "What the Databases of a namespace may take together. A spec that asks for more is refused; nothing that runs is touched.",
+    doc = "DatabaseQuota limits the total resources of the Databases in a namespace. The operator \
+           refuses a spec that would exceed it. Lowering a quota does not affect running members.",
+    printcolumn(
+        name = "Used-Members",
+        type_ = "integer",
+        json_path = ".status.used.members"
+    ),
     printcolumn(name = "Members", type_ = "integer", json_path = ".spec.members"),
+    printcolumn(
+        name = "Used-Memory",
+        type_ = "string",
+        json_path = ".status.used.memory"
+    ),
     printcolumn(name = "Memory", type_ = "string", json_path = ".spec.memory"),
+    printcolumn(
+        name = "Used-Storage",
+        type_ = "string",
+        json_path = ".status.used.storage"
+    ),
     printcolumn(name = "Storage", type_ = "string", json_path = ".spec.storage"),
-    printcolumn(name = "Classes", type_ = "string", json_path = ".spec.classes")
+    printcolumn(name = "Classes", type_ = "string", json_path = ".spec.classNames")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct DatabaseQuotaSpec {
-    /// Members, of all components.
+    /// Maximum total number of members, across all components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u64>,
-    /// Memory of all members, e.g. "64Gi".
+    /// Maximum total memory of all members, for example "64Gi".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub memory: Option<Scalar>,
-    /// Size of all volumes, e.g. "1Ti". Those that grow by themselves count with their `max`.
+    /// Maximum total size of all volumes, for example "1Ti". A volume with `autoGrow` counts at its
+    /// `maxSize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub storage: Option<Scalar>,
-    /// The only classes that new Databases may have.
+    /// Classes that new Databases may use. By default, all classes are allowed. An empty list
+    /// allows none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 63)))]
-    pub classes: Option<Vec<String>>,
+    pub class_names: Option<Vec<String>>,
 }
 
-/// What a spec reserves, as quotas and usage count it.
+/// Observed usage. It is informational: the limits are enforced independently of this status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseQuotaStatus {
+    /// The `metadata.generation` that this status was computed from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// Sum of `status.footprint` of all Databases in the namespace, including stopped ones. It can
+    /// exceed a limit that was set or lowered later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used: Option<QuotaUsage>,
+}
+
+/// Resources reserved by all Databases in a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct QuotaUsage {
+    /// Number of members.
+    pub members: u64,
+    /// Reserved memory as a quantity, for example "12Gi".
+    pub memory: String,
+    /// Reserved storage as a quantity, for example "300Gi".
+    pub storage: String,
+}
+
+/// Resources that a Database reserves, as counted by quotas and usage reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Footprint {
-    /// Members of all components.
+    /// Number of members, across all components.
     pub members: u64,
-    /// Their memory.
+    /// Total memory of the members, in bytes.
     pub memory_bytes: u64,
-    /// Their volumes, as large as they may grow by themselves.
+    /// Total size of the volumes, in bytes. A volume with `autoGrow` counts at its `maxSize`.
     pub storage_bytes: u64,
 }
 
 impl Footprint {
-    /// Each amount combined with that of `other`, up to the largest number that Kubernetes stores.
+    /// Combines each amount with that of `other`. Results are capped at `i64::MAX`, the largest
+    /// integer that Kubernetes stores.
     #[must_use]
     pub fn zip_with(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
         let combine = |own, other| combine(own, other).min(i64::MAX.unsigned_abs());

@@ -1,33 +1,36 @@
-//! How clients outside Kubernetes reach a Database.
+//! Access to a Database from outside the Kubernetes cluster.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A way in from outside, with DNS names below the domain that Backlot was installed with.
+/// External access, with DNS names under the domain configured for the installation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Exposure {
-    /// What the names lead to.
+    /// How the database is exposed: LoadBalancer, NodePort, PodAddress (requires routable pod IP
+    /// addresses) or TLSRoute (through the installation's Gateway).
     #[serde(rename = "type")]
     pub kind: ExposureType,
-    /// Whether each member gets a name, too. Types whose clients need that always do.
+    /// Gives each member its own external DNS name. Defaults to false, but always applies to
+    /// engines whose clients connect to individual members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub per_member: bool,
-    /// Who gets through a load balancer, e.g. 10.0.0.0/8; 0.0.0.0/0 is everybody.
+    /// Client CIDR ranges that the load balancer admits, for example 10.0.0.0/8. The range
+    /// 0.0.0.0/0 admits every IPv4 address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(max = 43)))]
     pub source_ranges: Vec<String>,
 }
 
-/// What a name leads to.
+/// How a database is exposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExposureType {
-    /// A load balancer.
+    /// A Service of type LoadBalancer.
     LoadBalancer,
-    /// The nodes, on a port that Kubernetes chooses.
+    /// A node port that Kubernetes allocates.
     NodePort,
-    /// The members themselves, where pods' addresses are routed.
+    /// The pods' IP addresses, which must be routable from the clients.
     PodAddress,
-    /// The installation's Gateway, which passes TLS on by the name that a client asks for.
+    /// TLS passthrough on the installation's Gateway, routed by server name (SNI).
     TLSRoute,
 }

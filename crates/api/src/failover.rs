@@ -3,17 +3,18 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Timeouts of failure detection. Changes apply without a restart.
+/// Failure detection timeouts. Changes apply without a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Failover {
-    /// How long a leader accepts writes without reaching a majority; 2 when absent. A longer lease tolerates longer
-    /// network and node pauses, and delays failover after a node loss. Only for engines whose leader Backlot elects.
+    /// Seconds for which a leader accepts writes without reaching a majority. Defaults to 2. A
+    /// longer lease tolerates longer network and node pauses, but delays failover after a node
+    /// loss. Only valid for engines whose leader Backlot elects.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60))]
     pub lease_seconds: Option<u32>,
-    /// How long a volume may hang, or an engine may report that it cannot serve, before other members take over;
-    /// 30 when absent.
+    /// Seconds for which a volume may hang, or an engine may report that it cannot serve, before
+    /// other members take over. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 86400))]
     pub hang_timeout_seconds: Option<u32>,
@@ -21,7 +22,7 @@ pub struct Failover {
 
 impl Failover {
     /// Whether no field is set.
-    pub fn is_absent(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 

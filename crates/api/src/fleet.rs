@@ -1,5 +1,5 @@
-//! The group `fleet.backlot.dev`: what the hub knows of all sites. It is read-only and served from memory, so these
-//! kinds have no resource definitions.
+//! The `fleet.backlot.dev` API group: the hub's read-only view of all sites. These kinds are served
+//! from memory and have no CRDs.
 
 use std::collections::BTreeMap;
 
@@ -9,208 +9,216 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use crate::address::Address;
-use crate::database::Window;
+use crate::database::MaintenanceWindow;
 use crate::database_quota::Footprint;
 
-/// API group of the view.
+/// API group of the fleet view.
 pub const GROUP: &str = "fleet.backlot.dev";
 
-/// Where a Database is, and a part of its spec.
+/// Location of a Database and selected fields of its spec.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "fleet.backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "FleetDatabase",
     plural = "fleetdatabases",
     shortname = "fdb",
     namespaced,
     status = "FleetDatabaseStatus",
     derive = "PartialEq",
-    doc = "A Database of some site, named DATABASE.SITE, with its namespace, labels, UID and generation."
+    doc = "Read-only view of a Database at any site. It is named DATABASE.SITE and has the \
+           namespace, labels, UID and generation of the Database."
 )]
 #[serde(rename_all = "camelCase")]
 pub struct FleetDatabaseSpec {
     /// Name of the site.
     pub site: String,
-    /// Its name there.
-    pub database: String,
-    /// Its class.
-    pub class: String,
-    /// The version of the class that it is to run.
+    /// Name of the Database at its site.
+    pub database_name: String,
+    /// Name of the DatabaseClass.
+    pub class_name: String,
+    /// The desired DatabaseClass version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_version: Option<String>,
-    /// Its settings; a value of more than 64 bytes is shown by its hash.
+    /// Engine settings. Values longer than 64 bytes are replaced with a hash.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,
-    /// Its maintenance window.
+    /// Maintenance window of the Database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<Window>,
+    pub maintenance_window: Option<MaintenanceWindow>,
 }
 
-/// How it is; while its site is away, how it was.
+/// Observed state of the Database, or its last known state while the site is unreachable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FleetDatabaseStatus {
-    /// In one word.
+    /// Overall health of the Database.
     pub health: Health,
-    /// Whether labels or settings are missing, because the hub cannot read or keep them.
+    /// Whether labels or settings are omitted because the hub cannot parse or store them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
-    /// In one line.
+    /// Human-readable, one-line summary.
     pub summary: String,
-    /// Engine version that members run.
+    /// Engine version that the members run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Ready of wanted members, e.g. `3/3`.
+    /// Number of ready members.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ready_members: Option<String>,
+    pub ready_members: Option<u32>,
+    /// Desired number of members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub desired_members: Option<u32>,
     /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unapplied_settings: Vec<String>,
-    /// Zones that have members; none where nodes name none.
+    /// Zones in which members run. Empty if the nodes have no zone label.
     pub zones: Vec<String>,
-    /// What it takes; of one that is stopped only the volumes.
+    /// Reserved resources. Only storage is counted for a stopped Database.
     pub footprint: Footprint,
-    /// When the newest complete backup ended.
+    /// Completion time of the latest successful backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_backup: Option<Time>,
-    /// When a backup was last restored and found sound.
+    pub last_backup_time: Option<Time>,
+    /// Time of the latest successful restore verification.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_verified_restore: Option<Time>,
-    /// Its link: name, role and peer.
+    pub last_verification_time: Option<Time>,
+    /// Name, role and peer of the Database's link, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
-    /// When the hub learned of this state.
+    /// Time at which the hub first observed this state.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub known_since: Option<Time>,
-    /// Those of the Database; all Unknown while its site is away.
+    pub last_update_time: Option<Time>,
+    /// Conditions of the Database. All are Unknown while the site is unreachable.
     pub conditions: Vec<Condition>,
 }
 
-/// How a Database is, the worst first.
+/// Health of a Database, ordered from worst to best.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Health {
     /// Clients cannot write.
     Unavailable,
-    /// Its site does not answer.
-    Away,
-    /// Its operator has not judged the present spec, or the hub cannot read it.
+    /// The hub cannot reach the site.
+    Unreachable,
+    /// The operator has not observed the current spec, or the hub cannot parse the Database.
     #[default]
     Unknown,
-    /// A member is not well, or something stands in the way.
+    /// A member is unhealthy, or reconciliation is blocked.
     Degraded,
-    /// Its spec is refused.
+    /// The operator rejected the spec.
     Refused,
-    /// A plan waits for an approval, a backup or the maintenance window.
+    /// A plan is waiting for an approval, a backup or the maintenance window.
     Waiting,
-    /// It is being made, changed or deleted.
+    /// The Database is being created, updated or deleted.
     Progressing,
     /// `spec.paused` is set.
     Paused,
     /// `spec.stopped` is set.
     Stopped,
-    /// It is as its spec says, and well.
+    /// The Database is healthy and matches its spec.
     Ready,
 }
 
-/// How a site is reached.
+/// How the hub connects to a site.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "fleet.backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "FleetSite",
     plural = "fleetsites",
     status = "FleetSiteStatus",
     derive = "PartialEq",
-    doc = "A Kubernetes cluster whose Databases the hub shows."
+    doc = "A Kubernetes cluster that is registered with the hub."
 )]
+#[serde(rename_all = "camelCase")]
 pub struct FleetSiteSpec {
-    /// Where the hub has it from.
+    /// How the site was registered.
     pub source: Source,
 }
 
-/// Where the hub has a site from.
+/// How a site was registered with the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Source {
-    /// It is the hub's own cluster.
+    /// The site is the hub's own Kubernetes cluster.
     Local,
     /// A Secret with a kubeconfig.
     Kubeconfig,
     /// A ClusterProfile (KEP-4322).
     ClusterProfile,
-    /// A Secret with the token by which the site dials in.
+    /// A Secret with a token that the site uses to connect to the hub.
     DialIn,
 }
 
-/// Whether a site answers.
+/// Connection state of a site.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct FleetSiteStatus {
-    /// Whether its Databases are known as they are now.
+    /// Whether the hub is connected and its view of the site's Databases is current.
     pub connected: bool,
-    /// Since when that is so, or not so.
+    /// Time at which `connected` last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
-    /// How many Databases it has; absent if it has not answered since the hub started.
+    pub last_transition_time: Option<Time>,
+    /// Number of Databases at the site. Absent if the site has not been reachable since the hub
+    /// started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub databases: Option<usize>,
-    /// Why it is away.
+    /// Why the site is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
-/// Whose usage, and when.
+/// The site and month that a usage record covers.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "fleet.backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "FleetUsage",
     plural = "fleetusages",
     namespaced,
     status = "Usage",
     derive = "PartialEq",
-    doc = "What the Databases of a namespace have reserved at one site in one month, named MONTH.SITE."
+    doc = "Resources reserved by the Databases of one namespace at one site during one month. It \
+           is named MONTH.SITE."
 )]
+#[serde(rename_all = "camelCase")]
 pub struct FleetUsageSpec {
     /// Name of the site.
     pub site: String,
-    /// The month in UTC, e.g. 2026-11.
+    /// Calendar month in UTC, for example 2026-11.
     pub month: String,
 }
 
-/// Footprints over time.
+/// Reserved resources accumulated over time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
-    /// Members times hours.
+    /// Number of members multiplied by hours.
     pub member_hours: f64,
-    /// GiB of memory times hours.
+    /// Reserved memory in GiB-hours.
     pub memory_gib_hours: f64,
-    /// GiB of volumes times hours.
+    /// Reserved storage in GiB-hours.
     pub storage_gib_hours: f64,
 }
 
 impl FleetDatabase {
-    /// Its status, which the hub always gives.
+    /// Returns the status, or a default with unknown health if it is absent.
     pub fn state(&self) -> &FleetDatabaseStatus {
         static UNKNOWN: std::sync::LazyLock<FleetDatabaseStatus> =
             std::sync::LazyLock::new(FleetDatabaseStatus::default);
         self.status.as_ref().unwrap_or(&UNKNOWN)
     }
 
-    /// The condition of this type.
+    /// Returns the condition of the given type.
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
         self.state().conditions.iter().find(|it| it.type_ == kind)
     }
 
-    /// Where it is.
+    /// Returns the address of the Database.
     pub fn address(&self) -> Address {
         Address {
             site: self.spec.site.clone(),
             namespace: self.metadata.namespace.clone().unwrap_or_default(),
-            name: self.spec.database.clone(),
+            name: self.spec.database_name.clone(),
         }
     }
 }

@@ -1,208 +1,221 @@
-//! What a Database's status records of its groups: members, revisions, and changes that have begun.
+//! Status of a Database's replication groups: members, revisions and changes in progress.
 
 use backlot_standard::changes::PointOfNoReturn;
+use backlot_standard::request::MemberState;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::metadata::Metadata;
 use crate::placement::Placement;
 
-/// A group (shard) of a component.
+/// A replication group: the members of one shard of a component.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupStatus {
-    /// Component.
+    /// Name of the component.
     pub component: String,
-    /// Shard.
+    /// Index of the shard, starting at 0.
     pub shard: u32,
-    /// The only member that may ever found this group; written before it is told to.
+    /// Internal, not covered by API compatibility. The only member that is allowed to bootstrap
+    /// this group. It is recorded before the bootstrap starts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub founder: Option<Founder>,
-    /// Whether it was founded.
-    pub founded: bool,
-    /// The decided leader, for types whose agents elect.
+    pub bootstrap_member: Option<BootstrapMember>,
+    /// Whether the group has been bootstrapped.
+    pub bootstrapped: bool,
+    /// Name of the elected leader. Absent for engines that manage leadership themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Epoch of that decision.
+    /// Election epoch of `leader`. It increases with every election.
     pub epoch: u64,
-    /// How long a leader stays one without hearing a majority, where members elect; absent where the
-    /// operator names the leader.
+    /// Time in milliseconds for which the leader keeps its role without contact with a majority.
+    /// Absent if the operator appoints the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_milliseconds: Option<u64>,
-    /// Names of the members for which data was last spread, for types that rebalance.
+    /// Internal, not covered by API compatibility. Names of the members across which data was last
+    /// rebalanced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalanced_for: Option<String>,
-    /// How often data was spread.
+    /// Internal, not covered by API compatibility. Number of times that data was rebalanced.
     #[serde(skip_serializing_if = "is_zero")]
     pub rebalances: u64,
-    /// Number of the revision that members are to run.
-    #[serde(skip_serializing_if = "is_none_yet")]
+    /// Internal, not covered by API compatibility. Number of the desired revision.
+    #[serde(skip_serializing_if = "is_zero")]
     pub revision: u32,
-    /// What members' pods are made from: those that members run, and the wanted one.
+    /// Internal, not covered by API compatibility. The desired pod revision and the revisions that
+    /// members still run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<Revision>,
-    /// An upgrade to another release line that has not ended; kept by the group that founded.
+    /// Upgrade to another release line that is in progress. It is recorded on the group that
+    /// bootstrapped the database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeRecord>,
-    /// Whether members are moved whose volumes are larger than the spec says, because its size was lowered.
+    /// Internal, not covered by API compatibility. Whether members are being moved to smaller
+    /// volumes because the storage size was reduced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shrinks_volumes: bool,
-    /// What is being changed; written before anything is done about it.
+    /// Internal, not covered by API compatibility. Changes in progress. Each is recorded before it
+    /// starts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
-    /// Members.
+    /// Members of the group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberRecord>,
 }
 
-/// An upgrade, from its first member to its last step.
+/// An engine upgrade in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeRecord {
-    /// Engine version before it.
+    /// Engine version before the upgrade.
     pub from: String,
-    /// Engine version after it.
+    /// Engine version after the upgrade.
     pub to: String,
-    /// From when members cannot go back.
+    /// Point after which the upgrade cannot be rolled back. `FirstMember`: any member has run the
+    /// new version. `LastMember`: all members have. `UpgradeStep`: the final upgrade step has
+    /// started. `None`: rollback is always possible.
+    #[serde(with = "crate::pascal_case")]
+    #[schemars(schema_with = "crate::pascal_case::schema::<PointOfNoReturn>")]
     pub point_of_no_return: PointOfNoReturn,
-    /// Whether that has come.
+    /// Whether the upgrade can no longer be rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub passed: bool,
-    /// The member that is asked for the last step.
+    pub point_of_no_return_passed: bool,
+    /// Internal, not covered by API compatibility. Member that runs the final upgrade step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<String>,
+    pub executor: Option<String>,
 }
 
-/// The founding record.
+/// The member selected to bootstrap a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Founder {
-    /// The member.
+pub struct BootstrapMember {
+    /// Name of the member.
     pub member: String,
-    /// Identity of its volume.
+    /// Unique ID of the member's volume.
     pub incarnation: String,
-    /// Its zone. Absent: the cluster has no zones, also when nodes get some later.
+    /// Zone of the member. If absent, the database is not zone-aware, even if nodes get zone labels
+    /// later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 
-/// What a member's pod is made from, as far as users and classes decide it. Never changed: an edit
-/// makes another one, and members take it up one after the other.
+/// Immutable inputs of a member pod. Changing an input creates a new revision, which is rolled out
+/// one member at a time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Revision {
-    /// Number, unique in the group; also a label of the pod.
+    /// Revision number, unique within the group.
     pub number: u32,
     /// Image, pinned by digest.
     pub image: String,
-    /// Engine version in that image.
+    /// Engine version of the image.
     pub version: String,
     /// Memory limit and request in bytes.
     pub memory_bytes: u64,
-    /// CPU limit in thousandths of a core; 0 = none.
+    /// CPU limit in millicores. 0 means no limit.
     pub cpu_millis: u64,
-    /// CPU request in thousandths of a core; 0 = equal to the limit.
+    /// CPU request in millicores. 0 means equal to the limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub cpu_request_millis: u64,
-    /// Size that volumes got only by a new pod, because their driver enlarges no file system that is
-    /// mounted; 0 = none.
+    /// Volume size in bytes that requires a new pod because the storage driver cannot expand a
+    /// mounted file system. 0 if no such expansion was needed.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_bytes: u64,
-    /// The last order to restart that the pod has followed.
+    /// Time of the last restart request that this revision includes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub restart_ordered: Option<Time>,
-    /// Where the pod may run.
+    pub restart_request_time: Option<Time>,
+    /// Scheduling constraints of the pod.
     pub placement: Placement,
+    /// Labels and annotations from `spec.podMetadata`.
+    #[serde(skip_serializing_if = "Metadata::is_empty")]
+    pub pod_metadata: Metadata,
 }
 
-/// A change of a group's members.
+/// A change to a group that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
-    /// What is done.
+    /// Type of the change.
     pub kind: ChangeKind,
-    /// The member that comes, goes, restarts or takes up a revision.
+    /// Name of the affected member.
     pub member: String,
-    /// The member that was asked to carry it out. Until somebody was asked, reverting the spec takes
-    /// the change back.
+    /// Member that performs the change. Until this is set, reverting the spec cancels the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<String>,
-    /// Id of the operation that it was asked for.
+    pub executor: Option<String>,
+    /// ID of the agent operation that performs the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// How often it had to be begun anew.
-    #[serde(default, skip_serializing_if = "is_none_yet")]
+    /// Number of times that the change was restarted.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub round: u32,
-    /// When it began.
+    /// Time when the change started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
+    pub start_time: Option<Time>,
 }
 
 impl Change {
-    /// A change that nobody was asked for yet.
+    /// Creates a change that has no executor yet.
     pub fn new(kind: ChangeKind, member: &str) -> Self {
         Self {
             kind,
             member: member.to_owned(),
-            asked: None,
+            executor: None,
             operation: None,
             round: 0,
-            since: None,
+            start_time: None,
         }
     }
 }
 
-/// Kinds of changes.
+/// Type of a change to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ChangeKind {
-    /// A member becomes part of the engine's membership.
+    /// A member joins the engine's membership.
     Join,
-    /// A member leaves it for good.
+    /// A member leaves the engine's membership permanently.
     Leave,
-    /// Data is spread over the members.
+    /// Data is rebalanced across the members.
     Rebalance,
-    /// A member restarts for its settings.
+    /// A member restarts to apply settings.
     Restart,
-    /// A member's pod is replaced by one of a newer revision.
+    /// A member's pod is replaced to apply a newer revision.
     Update,
-    /// A member's pod gets more CPU or memory while it runs.
+    /// The CPU or memory of a member's pod is increased in place.
     Resize,
-    /// A new member joins, then this one leaves.
+    /// A replacement joins, and then the member leaves.
     Move,
-    /// A new member replaces this one, on request or because its data is corrupt. An unhealthy one leaves first.
+    /// A member is replaced on request or because its data is corrupt. An unhealthy member leaves
+    /// before its replacement joins.
     Rebuild,
 }
 
-/// What is remembered of a member.
+/// Recorded state of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberRecord {
     /// Name of the member and its pod.
     pub name: String,
-    /// Ordinal in its group.
+    /// Index of the member in its group.
     pub ordinal: u32,
-    /// Where it is in its life.
-    pub state: backlot_standard::request::MemberState,
-    /// Number of the revision that its pod is made from.
+    /// Membership state. A `New` member is waiting to be admitted. A `Dead` member was lost
+    /// together with its volume.
+    #[serde(with = "crate::pascal_case")]
+    #[schemars(schema_with = "crate::pascal_case::schema::<MemberState>")]
+    pub state: MemberState,
+    /// Internal, not covered by API compatibility. Revision number of the member's pod.
     #[serde(default)]
     pub revision: u32,
-    /// Identity of its volume.
+    /// Internal, not covered by API compatibility. Unique ID of the member's volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
-    /// Zone of the node on which its volume was first used, in a cluster that was founded with zones.
+    /// Zone in which the member's volume was first used. Absent if the database is not zone-aware.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The engine's own id of it.
+    /// ID that the engine uses for this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine_id: Option<String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-fn is_none_yet(number: &u32) -> bool {
-    *number == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }

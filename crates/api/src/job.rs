@@ -1,5 +1,5 @@
-//! What the operator tells a mover, and what the mover answers. No resources: a file in the mover's pod,
-//! and the message of its end.
+//! The protocol between the operator and a mover. A job is a file in the mover's pod, and its
+//! outcome is the container's termination message. These types are not Kubernetes resources.
 
 use std::collections::BTreeMap;
 
@@ -9,59 +9,60 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::backup::Taken;
-use crate::backup_store::Place;
-use crate::protection::{Keep, Restored, Volume};
+use crate::backup::BackupResult;
+use crate::backup_store::StoreLocation;
+use crate::protection::{Restored, Retention, Volume};
 
-/// Directory with [`JOB`], [`KEYS`], and the store's credentials by the names that they have in its Secret.
+/// Directory that contains [`JOB`], [`KEYS`] and one file for each store credential, named after
+/// its Secret key.
 pub const DIRECTORY: &str = "/backlot/job";
 /// File with the [`Job`].
 pub const JOB: &str = "job.json";
 /// File with the [`Keyring`].
 pub const KEYS: &str = "keys.json";
-/// File with the token of the pod's ServiceAccount, where a store wants one.
+/// File with the pod's ServiceAccount token, if the store uses workload identity.
 pub const TOKEN: &str = "token";
-/// Where the claim of a store is mounted.
+/// Mount path of a store's PersistentVolumeClaim.
 pub const CLAIM: &str = "/backlot/store";
-/// File for the [`Outcome`]; Kubernetes keeps 4096 bytes of it.
+/// File for the [`Outcome`]. Kubernetes truncates it to 4096 bytes.
 pub const OUTCOME: &str = "/dev/termination-log";
 
-/// A mover's work. It holds no secret.
+/// Input of a mover. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Job {
-    /// The store.
-    pub place: Place,
-    /// What is to be done.
+    /// Location of the store.
+    pub place: StoreLocation,
+    /// Task to run.
     pub task: Task,
-    /// Maximum size of all objects of the namespace.
+    /// Maximum total size of the namespace's objects, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
 }
 
-/// Kinds of work.
+/// A task that a mover runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Task {
-    /// Take a backup, then remove those that are not kept.
+    /// Takes a backup, then deletes expired backups.
     Backup(Cluster, Box<Order>),
-    /// Give a backup to the members: the founder alone, or all of a cluster that runs.
+    /// Restores a backup to the bootstrap member, or to all members of a running cluster.
     Restore(Cluster, Box<Choice>),
-    /// Have a member check its data; and whether an image has masked it.
+    /// Runs a member's data integrity check. The flag is true if an image has masked the data.
     Verify(Cluster, bool),
-    /// Check that all objects of the backup with this snapshot ID exist.
+    /// Checks that all objects of the backup with this snapshot ID exist.
     CheckPresence(Cluster, String),
-    /// Store the logs of these clusters, until that fails for long.
+    /// Archives the logs of these clusters continuously. Exits after persistent failures.
     Archive(Vec<Cluster>),
-    /// Print a [`Listed`] for each backup of this namespace, or of all. Only people ask for it, and give the
-    /// store's password as a file.
+    /// Prints a [`Listed`] for each backup of this namespace, or of all namespaces. Used only by
+    /// the CLI, which mounts the store password as a file.
     List(Option<String>),
-    /// Find out whether the store can be written, read and listed.
+    /// Checks that the store can be written, read and listed.
     Probe,
 }
 
 impl Task {
-    /// Whose members it talks to.
+    /// Returns the database clusters that the task applies to.
     pub fn clusters(&self) -> &[Cluster] {
         match self {
             Self::Backup(cluster, _)
@@ -74,72 +75,73 @@ impl Task {
     }
 }
 
-/// A cluster as a mover knows it.
+/// The database cluster that a mover works on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Its identity.
+    /// UID of the cluster.
     pub uid: String,
-    /// Name of its Database.
+    /// Name of the Database.
     pub name: String,
-    /// Namespace of its Database.
+    /// Namespace of the Database.
     #[serde(default)]
     pub namespace: String,
-    /// Where in the store the backups lie that it writes or begins with: `namespace/name`.
+    /// Path of the repository to back up to or restore from: `namespace/name`.
     pub repository: String,
-    /// Members, the best for the work first.
+    /// Members, in order of preference.
     pub members: Vec<Member>,
-    /// Whether its Database is being stopped or deleted.
+    /// Whether the Database is being stopped or deleted.
     #[serde(default)]
     pub is_stopping: bool,
 }
 
 impl Cluster {
-    /// The top-level directory of its repository, which is named after a namespace.
+    /// Returns the repository's top-level directory, which is named after a namespace.
     pub fn directory(&self) -> &str {
         self.repository.split('/').next().unwrap_or_default()
     }
 }
 
-/// A member.
+/// A member of a database cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Its id.
+    /// Name of the member.
     pub name: String,
-    /// `host:port` of its agent.
+    /// Address of the member's agent, as `host:port`.
     pub address: String,
 }
 
-/// A backup that is to be taken.
+/// A request to take a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Order {
-    /// UID of the Backup: an order that is given twice makes one backup.
+    /// UID of the DatabaseBackup, used as an idempotency key.
     pub id: String,
-    /// Its name.
+    /// Name of the DatabaseBackup.
     pub name: String,
-    /// Whether a schedule asked for it.
+    /// Whether the backup was created by a schedule.
     pub is_scheduled: bool,
     /// Name of the engine.
     pub engine: String,
-    /// Its version.
+    /// Version of the engine.
     pub version: String,
-    /// How.
+    /// Backup method from the image manifest.
     pub method: Method,
-    /// Spec, manifest and members, for whoever has nothing but the store.
+    /// Spec, manifest and members, stored with the backup for disaster recovery.
     pub about: Value,
-    /// What stays afterwards; absent: all.
-    pub keep: Option<Keep>,
+    /// Retention policy to apply afterwards. If unset, all backups are retained.
+    pub keep: Option<Retention>,
     /// Days that remain restorable regardless of `keep`.
     #[serde(default)]
     pub minimum_retention_days: u32,
     /// UID of the namespace that will own the backup.
     pub namespace_uid: Option<String>,
-    /// Whether `spec.copies` grants the backups of earlier namespaces with the same name.
+    /// Whether `spec.restoreGrants` covers the backups of earlier namespaces with the same name.
     #[serde(default)]
     pub inherits_backups: bool,
-    /// The Database's `logArchive`. Only `false` lets an exhausted quota delete the log of retained backups.
+    /// The Database's `logArchive`. Only `false` lets an exhausted quota delete the log of retained
+    /// backups.
     pub log_archive: Option<bool>,
     /// Whether the cluster was created by a restore.
     #[serde(default)]
@@ -148,92 +150,93 @@ pub struct Order {
     pub segment_names: Option<SegmentNames>,
 }
 
-/// Which backup is restored.
+/// Selects the backup to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Choice {
-    /// Name of the engine that is to read it.
+    /// Name of the target engine.
     pub engine: String,
-    /// Its name or snapshot.
+    /// Name or snapshot ID of the backup.
     pub backup: Option<String>,
-    /// The moment wanted.
+    /// Target time of point-in-time recovery.
     pub time: Option<Timestamp>,
-    /// The log position wanted, after the named backup.
+    /// Target log position, after the named backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// Size of the largest backup that the target can hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// What is applied to the data before anybody sees it.
+    /// Masking statements to run before clients can connect.
     pub mask: Option<String>,
-    /// What the founder's volume is made from, in the place of a backup of the store.
+    /// Snapshot from which the bootstrap member's volume is created, instead of a stored backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
-    /// Only backups of the namespace with this UID may be read. Absent if `spec.copies` allows the restore.
+    /// Only backups of the namespace with this UID may be read. Unset if `spec.restoreGrants`
+    /// allows the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_uid: Option<String>,
 }
 
-/// Keys by UID of the cluster.
+/// Credentials by cluster UID.
 pub type Keyring = BTreeMap<String, Keys>;
 
-/// What opens one repository and one cluster's agents.
+/// Credentials for one repository and for the agents of one cluster.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Keys {
     /// Password of the repository.
     pub password: String,
-    /// The cluster's authority, PEM.
+    /// PEM-encoded CA certificate of the cluster.
     pub authority: String,
-    /// The mover's certificate, PEM.
+    /// PEM-encoded client certificate of the mover.
     pub certificate: String,
-    /// Its key, PEM.
+    /// PEM-encoded private key of the mover.
     pub key: String,
 }
 
-/// A backup that a store has.
+/// An entry in the list of a store's backups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listed {
-    /// Whose: `namespace/name`.
+    /// Source Database, as `namespace/name`.
     pub database: String,
-    /// Its name.
+    /// Name of the backup.
     pub name: String,
     /// Name of the engine.
     pub engine: String,
-    /// Its version.
+    /// Version of the engine.
     pub version: String,
-    /// Identity of the cluster that it is of.
+    /// UID of the source cluster.
     pub cluster_uid: String,
-    /// Up to when a log goes on from it.
+    /// End of the archived log that follows the backup.
     pub log_until: Option<Timestamp>,
-    /// The rest.
-    pub taken: Taken,
+    /// Details of the backup.
+    pub taken: BackupResult,
 }
 
-/// How a job ended.
+/// Result of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
-    /// The backup is in the store.
+    /// The backup was stored.
     Taken {
-        /// What it is.
-        taken: Box<Taken>,
-        /// Snapshots of the cluster that are left; absent when they are not known, or too many to name.
+        /// Details of the backup.
+        taken: Box<BackupResult>,
+        /// IDs of the cluster's retained snapshots. Unset if they are unknown or too many to list.
         kept: Option<Vec<String>>,
         /// Damage to earlier backups, or why expired ones were not deleted.
         warning: Option<String>,
     },
-    /// The founder has the data.
+    /// The data was restored.
     Restored(Restored),
-    /// All backups were printed, or the store works.
+    /// The listing or probe succeeded.
     Done,
-    /// The data is sound.
+    /// The data passed the check.
     Verified,
-    /// The engine says that it is not.
+    /// The check found damaged data.
     Damaged(String),
-    /// Why the work cannot be done, however often it is retried.
+    /// A permanent error. Retrying does not help.
     Refused(String),
-    /// Why the work was not done.
+    /// An error that may be transient.
     Failed(String),
 }

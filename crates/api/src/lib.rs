@@ -1,7 +1,7 @@
-//! The custom resources of Backlot, group `backlot.dev`, and the labels and annotations on what it
-//! makes.
+//! The custom resources of the `backlot.dev` API group, and the labels and annotations on the
+//! objects that Backlot creates.
 //!
-//! Invariant: types only. What a field means to a cluster is decided in `backlot-core`.
+//! Invariant: this crate contains only types. `backlot-core` implements their behaviour.
 
 #![expect(
     clippy::duplicated_attributes,
@@ -34,45 +34,48 @@ pub mod tls_route;
 pub mod volume_snapshot;
 
 mod address;
+mod crd;
+mod pascal_case;
 mod scalar;
 mod schema;
 mod shared;
 mod tls;
+mod warning;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::CustomResourceExt as _;
 
-pub use account::{Account, AccountSpec, AccountStatus};
-pub use backup::{Backup, BackupSpec, BackupStatus};
+pub use account::{DatabaseAccount, DatabaseAccountSpec, DatabaseAccountStatus};
+pub use backup::{DatabaseBackup, DatabaseBackupSpec, DatabaseBackupStatus};
 pub use backup_store::{BackupStore, BackupStoreSpec};
+pub use crd::definition;
 pub use database::{Database, DatabaseSpec, DatabaseStatus};
 pub use database_class::{DatabaseClass, DatabaseClassSpec, DatabaseClassStatus};
 pub use database_image::{DatabaseImage, DatabaseImageSpec};
 pub use database_object::DatabaseObject;
 pub use database_quota::DatabaseQuota;
-pub use operation::{Operation, OperationSpec, OperationStatus};
+pub use operation::{DatabaseOperation, DatabaseOperationSpec, DatabaseOperationStatus};
 pub use reason::Reason;
-pub use rollout::Rollout;
+pub use rollout::DatabaseRollout;
 pub use scalar::Scalar;
 pub use shared::Shared;
 pub use volume_snapshot::VolumeSnapshot;
 
-/// Every definition of a custom resource.
+/// Returns the custom resource definitions that the Helm chart installs.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
     let mut definitions = vec![
-        Account::crd(),
-        Backup::crd(),
-        BackupStore::crd(),
-        Database::crd(),
-        DatabaseClass::crd(),
-        DatabaseImage::crd(),
-        link::DatabaseLink::crd(),
-        DatabaseObject::crd(),
-        DatabaseQuota::crd(),
-        link::LinkGrant::crd(),
-        link::LinkHalf::crd(),
-        Operation::crd(),
-        Rollout::crd(),
+        definition::<DatabaseAccount>(),
+        definition::<DatabaseBackup>(),
+        definition::<BackupStore>(),
+        definition::<Database>(),
+        definition::<DatabaseClass>(),
+        definition::<DatabaseImage>(),
+        definition::<link::DatabaseLink>(),
+        definition::<DatabaseObject>(),
+        definition::<DatabaseQuota>(),
+        definition::<link::LinkGrant>(),
+        definition::<link::LocalDatabaseLink>(),
+        definition::<DatabaseOperation>(),
+        definition::<DatabaseRollout>(),
     ];
     definitions
         .iter_mut()
@@ -80,7 +83,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
     definitions
 }
 
-/// Field manager of every write.
+/// Field manager name for all writes to the API server.
 pub const FIELD_MANAGER: &str = "backlot";
 /// API group of the custom resources.
 pub const GROUP: &str = "backlot.dev";

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Labels and annotations.
+/// Additional labels and annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Metadata {
     /// Labels to add.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::labels")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations to add. The administrator must list each key in the chart value allow.metadataKeys.
+    /// Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In
+    /// `podMetadata`, this applies only to reserved keys, such as those of network plugins.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::annotations")]
     pub annotations: BTreeMap<String, String>,
@@ -35,7 +37,7 @@ impl Metadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InheritedMetadata {
-    /// For objects of every kind.
+    /// Labels and annotations for objects of every kind.
     #[serde(flatten)]
     pub common: Metadata,
     /// Annotations for persistent volume claims only. Keys must be listed in allow.metadataKeys.

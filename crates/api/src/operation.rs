@@ -1,4 +1,4 @@
-//! `Operation`: a one-shot act on a Database, for what no edit of a spec can say.
+//! `DatabaseOperation`: a one-time action on a Database, such as a restart or a switchover.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -7,20 +7,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::protection::RestoreFrom;
 
-/// An act that is done once.
+/// The action to perform. Exactly one action must be set. Only `cancel` can be changed later.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
-    kind = "Operation",
-    plural = "operations",
+    version = "v1beta1",
+    kind = "DatabaseOperation",
+    plural = "databaseoperations",
     shortname = "dbop",
     category = "backlot",
     namespaced,
-    status = "OperationStatus",
+    status = "DatabaseOperationStatus",
     derive = "PartialEq",
-    doc = "A one-shot act on a Database. kubectl wait --for=condition=Complete operation/NAME",
-    printcolumn(name = "Database", type_ = "string", json_path = ".spec.database"),
+    doc = "DatabaseOperation is a one-time action on a Database. To wait for it, run: kubectl \
+           wait --for=condition=Complete databaseoperation/NAME",
+    selectable = ".spec.databaseName",
+    printcolumn(name = "Database", type_ = "string", json_path = ".spec.databaseName"),
     printcolumn(
         name = "Complete",
         type_ = "string",
@@ -40,10 +42,10 @@ use crate::protection::RestoreFrom;
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)")
-        .message("spec: name one act, restart, switchover, rebuild, maintain, recoverQuorum or restore"),
+        .message("spec must set exactly one of restart, switchover, rebuild, maintain, recoverQuorum or restore"),
     validation = Rule::new("!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))")
-        .message("spec.restore takes no requestId, notAfter or cancel: its consent `replaces` holds once"),
-    validation = Rule::new("self.database == oldSelf.database && \
+        .message("spec.restore cannot be combined with requestId, notAfter or cancel"),
+    validation = Rule::new("self.databaseName == oldSelf.databaseName && \
         (has(self.restart) ? has(oldSelf.restart) && self.restart == oldSelf.restart : !has(oldSelf.restart)) && \
         (has(self.switchover) ? has(oldSelf.switchover) && self.switchover == oldSelf.switchover : !has(oldSelf.switchover)) && \
         (has(self.rebuild) ? has(oldSelf.rebuild) && self.rebuild == oldSelf.rebuild : !has(oldSelf.rebuild)) && \
@@ -52,146 +54,175 @@ use crate::protection::RestoreFrom;
         (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && \
         (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && \
         (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))")
-        .message("spec is immutable, but for cancel: an Operation is done once. Create another one")
+        .message("spec is immutable except for cancel. Create another DatabaseOperation")
 )]
-pub struct OperationSpec {
-    /// Name of the Database, in the same namespace.
+pub struct DatabaseOperationSpec {
+    /// Name of the Database in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 32))]
-    pub database: String,
-    /// Every member gets a new pod, one at a time and only while the others are well.
+    pub database_name: String,
+    /// Performs a rolling restart. Pods are replaced one at a time, and only while the other
+    /// members are healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
-    /// Another member leads from now on, without the loss of a write.
+    /// Transfers leadership to another member without losing writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switchover: Option<Switchover>,
-    /// A new member with new volumes takes the place of one, and gets its data from the others.
+    /// Replaces a member with a new one that has new volumes and copies its data from the other
+    /// members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
-    /// A task that the type offers; kubectl backlot explain CLASS lists them.
+    /// Runs a maintenance task of the image. `kubectl backlot explain CLASS` lists the tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintain: Option<Maintain>,
-    /// Members that are left go on after a majority is lost for good.
+    /// Can lose acknowledged writes. Lets the surviving members elect a leader after a majority of
+    /// the members is permanently lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("has(self.member) == has(self.clusterUid) && has(self.member) == has(self.epoch)").message("spec.recoverQuorum: set member, clusterUid and epoch together"))]
     pub recover_quorum: Option<RecoverQuorum>,
-    /// Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.
+    /// Replaces the data of the Database: writes after the restore point are no longer available.
+    /// Restores a backup onto new members, verifies it, and then switches to them. Services,
+    /// passwords and the old volumes are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
-    /// The Database remembers its last 64: an Operation that is made again with the same one does nothing.
+    /// Idempotency key. If the Database has already processed this key, the operation completes
+    /// without doing anything. A Database records its last 64 requests. Not allowed with `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub request_id: Option<String>,
-    /// It is cancelled when it is not done by then, e.g. 2026-01-31T04:00:00Z.
+    /// Deadline in RFC 3339 format, for example `2026-01-31T04:00:00Z`. An operation that is not
+    /// complete by then is cancelled. Without a deadline, a switchover must finish, and a restart
+    /// or rebuild must begin, within 60 seconds of `status.startTime`. A quorum recovery must
+    /// finish, and maintenance must begin, within one hour. Not allowed with `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::moment")]
     pub not_after: Option<Time>,
-    /// Nothing more is begun for it; what a member is at goes on to its end.
+    /// Cancels the operation. A step that is already running on a member finishes, and completed
+    /// steps are not undone. Defaults to false. Not allowed with `restore`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
 }
 
-/// The rebuild of a member.
+/// Parameters of a member rebuild.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Rebuild {
-    /// The member, e.g. `orders-1`.
+    /// Name of the member to replace, for example `orders-1`.
     #[schemars(length(min = 1, max = 63))]
     pub member: String,
 }
 
-/// Maintenance.
+/// Parameters of a maintenance task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Maintain {
-    /// Name of the task.
+    /// Name of the task, as declared in the image's manifest.
     #[schemars(length(min = 1, max = 63))]
     pub task: String,
 }
 
-/// A rolling restart.
+/// A rolling restart. It has no parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Restart {}
 
-/// A restore in place.
+/// Parameters of an in-place restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
-    /// Which backup.
-    #[x_kube(validation = Rule::new("!has(self.backup) || !has(self.volumeSnapshot)").message("spec.restore.from: set backup or volumeSnapshot, not both"))]
+    /// The backup or point in time to restore.
+    #[x_kube(validation = Rule::new("!has(self.backupName) || !has(self.volumeSnapshotName)").message("spec.restore.from: set backupName or volumeSnapshotName, not both"))]
     pub from: RestoreFrom,
-    /// Consent: the Database's `status.clusterUid`. It changes by the restore, so this Operation does no harm when
-    /// it is applied once more.
+    /// Confirms that the current data is to be replaced. Must equal the Database's
+    /// `status.clusterUid`. The restore changes that UID, so applying the same manifest again does
+    /// not restore a second time.
     #[schemars(length(min = 1, max = 63))]
-    pub replaces: String,
-    /// Confirms that you will restart the applications after the restore. Defaults to false. Required for engines whose
-    /// clients reject an older state of the cluster: such a client can stop working until it is restarted.
+    pub cluster_uid: String,
+    /// Confirms that you will restart the applications after the restore. Defaults to false.
+    /// Required for engines whose clients reject an older state of the cluster: such a client can
+    /// stop working until it is restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledge_client_restart: Option<bool>,
 }
 
-/// A change of leaders that nothing forces.
+/// Parameters of a planned leader change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Switchover {
-    /// Who is to lead, e.g. `orders-1`; the follower with the most data when absent.
+    /// Name of the member to promote, for example `orders-1`. Defaults to the most up-to-date
+    /// follower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub to: Option<String>,
 }
 
-/// What a person must say before members go on without a majority.
+/// Parameters of a recovery from the loss of quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverQuorum {
-    /// Must be true: writes that only the lost members had are gone, also confirmed ones. Their machines must be off: a
-    /// member that is merely cut off may still take writes.
-    #[x_kube(validation = Rule::new("self").message("spec.recoverQuorum.acceptDataLoss must be true: writes that only the lost members had are gone"))]
+    /// Confirms that writes stored only on the lost members are permanently lost, including
+    /// acknowledged writes. Must be true. Shut down the nodes of those members first: a member that
+    /// is only partitioned may still accept writes (split brain).
+    #[x_kube(validation = Rule::new("self").message("spec.recoverQuorum.acceptDataLoss must be true: writes stored only on the lost members are permanently lost"))]
     pub accept_data_loss: bool,
-    /// Last resort: this member becomes the leader without an election. All other members discard their data and copy
-    /// this member's, even if they have more.
+    /// Last resort: all other members discard their data, even if it is newer, and copy the data of
+    /// this member. It becomes the leader without an election. Requires `clusterUid` and `epoch`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub member: Option<String>,
-    /// Required with `member`: the Database's `status.clusterUid`.
+    /// The Database's `status.clusterUid`. Required with `member`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub cluster_uid: Option<String>,
-    /// Required with `member`: the Database's `status.groups[].epoch`. Every election changes it, so the Operation
-    /// is refused if it is applied again during a later outage.
+    /// The Database's `status.groups[].epoch`. Required with `member`. Every election changes the
+    /// epoch, so the operation is refused if it is applied again during a later outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
 }
 
-/// How far an act is.
+/// Observed state of a DatabaseOperation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct OperationStatus {
-    /// Generation of the spec that this status describes.
+pub struct DatabaseOperationStatus {
+    /// The `metadata.generation` that this status was computed from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Who led when it began; recorded before anybody is asked.
+    /// Member that was the leader when the switchover began.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
-    /// Who is to lead, or is at the task.
+    pub previous_leader: Option<String>,
+    /// Member that a switchover or a forced recovery promotes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<String>,
-    /// Number of the election by which `from` led: one is asked for, not several.
+    pub target_leader: Option<String>,
+    /// Members that elect a leader among themselves in a quorum recovery.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub surviving_members: Vec<String>,
+    /// Member that is running the maintenance task, or runs it next.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub current_member: Option<String>,
+    /// Election epoch of `previousLeader`. It prevents a switchover from triggering more than one
+    /// election.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// Members that have done the task.
+    /// Members that have completed the maintenance task.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub done: Vec<String>,
-    /// When its turn came, if it had to wait for another Operation.
+    pub completed_members: Vec<String>,
+    /// Time at which the operation left the queue, or its creation time if it did not wait for
+    /// another operation. Unset while it is queued. Default timeouts count from this time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub queued_until: Option<Time>,
-    /// When a forced recovery began to wait for a regular election.
+    pub start_time: Option<Time>,
+    /// Time at which the operation completed, failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub electing_since: Option<Time>,
-    /// Complete, and Failed when it never will be.
+    pub completion_time: Option<Time>,
+    /// Time at which a forced recovery began to wait for a regular election.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_start_time: Option<Time>,
+    /// `Complete` is true when the operation has succeeded. `Failed` is true when it has ended
+    /// without success and will not be retried.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-impl Operation {
-    /// Whether nothing will be done for it any more.
+impl DatabaseOperation {
+    /// Returns whether the operation has completed or failed.
     pub fn is_over(&self) -> bool {
         let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
         conditions.any(|it| ["Complete", "Failed"].contains(&&*it.type_) && it.status == "True")

@@ -1,4 +1,4 @@
-//! Where members run, and what their pods carry for people's own tools.
+//! Scheduling constraints for member pods.
 
 use std::collections::BTreeMap;
 
@@ -6,55 +6,50 @@ use k8s_openapi::api::core::v1::Toleration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where members may run. Members always prefer different nodes and zones.
+/// Scheduling constraints. Members always prefer different nodes and zones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Placement {
-    /// Labels that a node must have. A member whose volume no such node reaches is moved.
+    /// Labels that a node must have to run a member. A member is moved to a new volume if no
+    /// matching node can access its current one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::labels")]
     pub node_selector: BTreeMap<String, String>,
-    /// Taints that members tolerate.
+    /// Tolerations of the member pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::tolerations")]
     pub tolerations: Vec<Toleration>,
-    /// What members of a component must be spread over, Nodes or Zones; else they wait for a node.
+    /// Makes anti-affinity within a component mandatory. Nodes allows one member per node. Zones
+    /// also limits the skew between zones to 1. Pods that cannot comply stay Pending. By default
+    /// spreading is only preferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
-    /// Label of nodes that tells their zone or rack, for spreading and for the engine; topology.kubernetes.io/zone when
-    /// absent. Immutable.
+    /// Node label that identifies the zone or rack. It is used for spreading, and its value is
+    /// passed to the engine. Defaults to `topology.kubernetes.io/zone`. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 317))]
     pub zone_label: Option<String>,
-    /// Name of the pods' PriorityClass.
+    /// Name of the PriorityClass of the member pods. Defaults to the installation's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
-    /// Scheduler of the pods, such as that of a storage system.
+    /// Name of a custom scheduler for the member pods, such as a storage-aware scheduler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scheduler_name: Option<String>,
-    /// More labels of the pods.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "crate::schema::labels")]
-    pub pod_labels: BTreeMap<String, String>,
-    /// More annotations of the pods.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "crate::schema::annotations")]
-    pub pod_annotations: BTreeMap<String, String>,
 }
 
-/// Spreading that is required.
+/// Failure domain across which members must be spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Spread {
-    /// No two members on one node.
+    /// At most one member per node.
     Nodes,
-    /// That, and no zone has two members more than another.
+    /// At most one member per node, and a maximum skew of 1 between zones.
     Zones,
 }
 
 impl Placement {
-    /// The label of nodes that tells their zone.
+    /// The configured or default node label that identifies the zone.
     pub fn zone_label(&self) -> &str {
         self.zone_label
             .as_deref()

@@ -1,92 +1,102 @@
-//! What a Database says of backups, and what its status tells of them.
+//! Backup and restore settings of a Database, and their status.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a Database's backups go, and how they are made.
+/// Backup destination and policy of a Database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSettings {
-    /// Name of the BackupStore. List them with kubectl get backupstores.
+    /// Name of the BackupStore. List the stores with `kubectl get backupstores`.
     #[schemars(length(min = 1, max = 63))]
-    pub store: String,
-    /// When, how long, and what else.
+    pub store_name: String,
+    /// Schedule, retention and verification settings.
     #[serde(flatten)]
-    pub policy: Policy,
+    pub policy: BackupPolicy,
 }
 
-/// When backups are made, how long they are kept, and how they are tried.
+/// Schedule, retention and verification settings for backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Policy {
-    /// When backups are made: five fields of cron, in UTC. The first is made at once.
-    #[serde(default = "every_night")]
-    #[schemars(length(min = 1, max = 100))]
+pub struct BackupPolicy {
+    /// Backup schedule in five-field cron format, evaluated in `timeZone`. The first backup starts
+    /// immediately. Defaults to "0 2 * * *".
+    #[serde(default = "default_schedule")]
+    #[schemars(schema_with = "crate::schema::cron")]
     pub schedule: String,
-    /// Which of them stay; 7 daily and 5 weekly when absent.
+    /// IANA time zone of `schedule` and `volumeSnapshots.schedule`, such as `Europe/Berlin`.
+    /// Defaults to UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep: Option<Keep>,
-    /// Whether the engine's log is stored every minute, so that any moment can be restored. Switching it
-    /// on restarts members, one at a time.
+    #[schemars(length(min = 1, max = 64))]
+    pub time_zone: Option<String>,
+    /// Retention policy. Backups that it no longer covers are permanently deleted after each new
+    /// backup. Defaults to 7 daily and 5 weekly backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
+    /// Archives the engine's log every minute for point-in-time recovery. Enabling it causes a
+    /// rolling restart. Defaults to false.
     #[serde(default)]
     pub log_archive: bool,
-    /// How often the newest backup is restored into a Database of its own, checked, and thrown away.
+    /// Interval of restore verification: Daily or Weekly. The latest backup is restored into a
+    /// temporary Database, which is checked and then deleted. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verify: Option<Interval>,
-    /// Snapshots of the leader's volume, beside the backups in the store: quick to make and to restore.
+    pub verify: Option<VerificationInterval>,
+    /// Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled
+    /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_snapshots: Option<VolumeSnapshots>,
 }
 
-/// When volume snapshots are made, and how many stay.
+/// Schedule and retention of volume snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeSnapshots {
-    /// Name of a VolumeSnapshotClass that a BackupStore offers.
+    /// Name of a VolumeSnapshotClass that a BackupStore allows for this namespace.
     #[schemars(length(min = 1, max = 253))]
-    pub class_name: String,
-    /// When they are made: five fields of cron, in UTC. The first is made at once.
-    #[serde(default = "every_night")]
-    #[schemars(length(min = 1, max = 100))]
+    pub volume_snapshot_class_name: String,
+    /// Snapshot schedule in five-field cron format, evaluated in the backup policy's `timeZone`.
+    /// The first snapshot starts immediately. Defaults to "0 2 * * *".
+    #[serde(default = "default_schedule")]
+    #[schemars(schema_with = "crate::schema::cron")]
     pub schedule: String,
-    /// So many of the newest stay.
-    #[serde(default = "three")]
+    /// Number of scheduled snapshots to retain. Older ones are deleted. Defaults to 3.
+    #[serde(default = "default_retention_count")]
     #[schemars(range(min = 1, max = 72))]
-    pub keep: u32,
+    pub retention_count: u32,
 }
 
-fn three() -> u32 {
+fn default_retention_count() -> u32 {
     3
 }
 
-fn every_night() -> String {
+fn default_schedule() -> String {
     "0 2 * * *".to_owned()
 }
 
-/// Which scheduled backups stay: each that any field names, and always the newest. Days, weeks and
-/// months are those of UTC, and count only if they have a backup.
+/// Retention policy for scheduled backups. A backup is deleted unless a field selects it or it is
+/// the latest. Days, weeks and months are in UTC, and count only if they contain a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Keep {
-    /// So many of the newest.
+pub struct Retention {
+    /// Number of most recent backups to retain. Defaults to 0.
     #[schemars(range(max = 72))]
     pub last: u32,
-    /// The newest of each of so many days.
+    /// Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
     #[schemars(range(max = 62))]
     pub daily: u32,
-    /// The newest of each of so many weeks.
+    /// Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
     #[schemars(range(max = 53))]
     pub weekly: u32,
-    /// The newest of each of so many months.
+    /// Number of monthly backups to retain. The latest backup of each month is kept. Defaults to 0.
     #[schemars(range(max = 36))]
     pub monthly: u32,
 }
 
-impl Keep {
-    /// What stays where nobody says.
-    pub const USUAL: Self = Self {
+impl Retention {
+    /// The policy that applies if `retention` is unset.
+    pub const DEFAULT: Self = Self {
         last: 0,
         daily: 7,
         weekly: 5,
@@ -94,110 +104,120 @@ impl Keep {
     };
 }
 
-/// How often.
+/// Interval of restore verification: Daily or Weekly. The latest backup is restored into a
+/// temporary Database, which is checked and then deleted. Disabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum Interval {
+pub enum VerificationInterval {
     /// Every 24 hours.
     Daily,
     /// Every seven days.
     Weekly,
 }
 
-/// What a new Database begins with. Without `backup` and `time`: the newest that the store has.
+/// Source of a restore. By default, the latest backup and its archived log are restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreFrom {
-    /// Name of the BackupStore.
+    /// Name of the BackupStore that contains the backup.
     #[schemars(length(min = 1, max = 63))]
-    pub store: String,
-    /// Whose backup: `name` in this namespace, or `namespace/name`. It need not exist any more.
+    pub store_name: String,
+    /// Source Database, as `name` in this namespace or as `namespace/name`. It does not need to
+    /// exist. Another namespace requires an entry in the store's `spec.restoreGrants`.
     #[schemars(
         length(min = 1, max = 96),
         regex(pattern = r"^([a-z0-9][-a-z0-9]*/)?[a-z][-a-z0-9]*$")
     )]
-    pub database: String,
-    /// Name of a Backup, or the id of its snapshot: its data, and with `time` the log after it.
+    pub database_name: String,
+    /// Name or snapshot ID of the backup to restore. The log is replayed only if `targetTime` or
+    /// `targetPosition` is set. Mutually exclusive with `volumeSnapshotName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub backup: Option<String>,
-    /// Name of a Backup that is a VolumeSnapshot in this namespace: its data, and with `time` the log after it.
+    pub backup_name: Option<String>,
+    /// Name of a VolumeSnapshot in this namespace that a DatabaseBackup created. The archived log
+    /// is replayed only if `targetTime` is set. Mutually exclusive with `backupName`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub volume_snapshot: Option<String>,
-    /// A moment, e.g. "2026-12-17T03:10:00Z". Where no log was stored: the newest backup before it.
+    pub volume_snapshot_name: Option<String>,
+    /// Target of point-in-time recovery in RFC 3339 format, for example "2026-12-17T03:10:00Z".
+    /// Without an archived log, the latest backup before this time is restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::moment")]
-    pub time: Option<Timestamp>,
-    /// A position in the engine's log, such as an LSN. The log after `backup` is replayed up to it, exclusively.
+    pub target_time: Option<Timestamp>,
+    /// Position in the engine's log, such as an LSN. The log is replayed up to, but excluding, this
+    /// position. Requires `backupName`. Mutually exclusive with `targetTime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[-0-9A-Za-z./:_]+$"))]
-    pub position: Option<String>,
-    /// Statements that remove personal data, e.g. in SQL; they run before anybody can connect.
+    pub target_position: Option<String>,
+    /// Statements that mask personal data, for example in SQL. They run before clients can connect.
+    /// Requires support by the database image. Not allowed for in-place restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16384))]
-    pub mask: Option<String>,
-    /// Name of one of the store's `masks`: an image that removes personal data as a client of the copy, before any
-    /// other gets a route or a password.
+    pub mask_statements: Option<String>,
+    /// Name of a masking image in the store's `spec.masks`. Clients receive no endpoints or
+    /// credentials until it has completed. Not allowed for in-place restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
-    pub mask_image: Option<String>,
+    pub mask_name: Option<String>,
 }
 
-/// What can be restored of a Database.
+/// Backup and restore status of a Database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProtectionStatus {
-    /// What holds without `spec.backup`: the default of a BackupStore.
+    /// Settings inherited from a BackupStore's `spec.defaultPolicy` if `spec.backup` is unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inherited: Option<BackupSettings>,
-    /// When the newest complete backup ended.
+    /// Completion time of the latest successful backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_backup: Option<Time>,
-    /// Of which moment the newest volume snapshot is.
+    pub last_backup_time: Option<Time>,
+    /// Time at which the latest volume snapshot was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_volume_snapshot: Option<Time>,
-    /// When a backup was last restored and found sound.
+    pub last_volume_snapshot_time: Option<Time>,
+    /// Time of the last successful restore verification.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_verified_restore: Option<Time>,
-    /// The earliest time from which every moment can be restored. Without a log: the end of the oldest backup.
+    pub last_verification_time: Option<Time>,
+    /// Start of the continuous point-in-time recovery window. Without log archiving, the completion
+    /// time of the oldest backup.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recoverable_from: Option<Time>,
-    /// The latest moment that can be restored. Absent while the log is stored as it comes: then that is a
-    /// minute or two ago.
+    pub earliest_restore_time: Option<Time>,
+    /// Latest time that can be restored. Unset while log archiving is up to date, in which case it
+    /// is one to two minutes ago.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recoverable_to: Option<Time>,
-    /// What this Database began with.
+    pub latest_restore_time: Option<Time>,
+    /// Backup from which this Database was restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
-    /// The volume snapshot that it begins with, from when that was found fit.
+    /// Volume snapshot from which this Database is restored. Set once it has been validated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
-    /// Name of the mask image that has done its work.
+    /// Name of the masking image that completed successfully.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub masked_by: Option<String>,
-    /// Failed attempts of the restore.
+    /// Failed restore attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_failures: Option<RestoreFailures>,
     /// Name of the Database in which an in-place restore is being prepared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub staging_database: Option<String>,
-    /// The last in-place restore, from the start of its switch.
+    /// The last in-place restore. Set when the switch to the restored members starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_place: Option<InPlace>,
-    /// The last hourly check that the newest backup is still in the store. Not updated while a log is archived.
+    /// The last hourly check that the latest backup still exists in the store. Not updated while
+    /// the log is being archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check: Option<BackupCheck>,
 }
 
 /// A check that all objects of a backup exist in the store. It does not read their content.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct BackupCheck {
     /// ID of the backup's restic snapshot.
     pub snapshot: String,
-    /// When the check ended.
+    /// Time at which the check completed.
     pub time: Time,
-    /// What the check found.
+    /// Result of the check: Present, Damaged (objects are missing) or Failed (the store could not
+    /// be read).
     pub result: BackupCheckResult,
     /// Description of the damage or the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -215,67 +235,69 @@ pub enum BackupCheckResult {
     Failed,
 }
 
-/// Failed attempts of a restore.
+/// Failed restore attempts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct RestoreFailures {
     /// Number of failed attempts.
     pub count: u32,
-    /// When the last one failed.
-    pub last: Time,
+    /// Time of the last failure.
+    pub last_failure_time: Time,
 }
 
-/// An in-place restore.
+/// Status of an in-place restore.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InPlace {
-    /// UID of the Operation.
+    /// UID of the DatabaseOperation.
     pub operation: String,
-    /// Identity of the new cluster.
+    /// UID of the restored database cluster.
     pub cluster_uid: String,
-    /// Identity of the cluster that is set aside.
+    /// UID of the superseded database cluster.
     pub replaces: String,
     /// Description of the restored data.
     pub summary: String,
-    /// When the switch was ordered.
+    /// Time at which the switch to the restored members started.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
+    pub start_time: Option<Time>,
 }
 
-/// What was restored.
+/// Result of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restored {
     /// Name of the backup.
     pub backup: String,
-    /// The moment that the data is of.
+    /// Point in time to which the data was restored.
     pub time: Time,
 }
 
-/// A volume snapshot that is restored.
+/// A volume snapshot used as the source of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
-    /// Its name.
+    /// Name of the VolumeSnapshot.
     pub name: String,
-    /// Identity of the cluster that it is of.
+    /// UID of the source database cluster.
     pub cluster_uid: String,
-    /// Version of the engine.
+    /// Engine version at the time of the snapshot.
     pub version: String,
-    /// The moment that it is of.
+    /// Time at which the snapshot was taken.
     #[schemars(schema_with = "crate::schema::moment")]
     pub time: Timestamp,
 }
 
-/// Progress of a stop.
+/// Progress of stopping a Database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopStatus {
-    /// When the operator observed `spec.stopped`.
-    pub requested_at: Time,
-    /// Whether every write before that time is in the log archive.
+    /// Time at which the operator observed `spec.stopped`.
+    pub request_time: Time,
+    /// Whether all writes before `requestTime` are in the log archive.
     #[serde(default)]
     pub log_archived: bool,
-    /// Whether a member exited before the writes after that time were archived.
+    /// Whether a member exited before the writes after `requestTime` were archived. If true, those
+    /// writes exist only on the volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub final_archive_failed: bool,
 }

@@ -134,7 +134,7 @@ pub enum Reason {
     InvalidLease,
     /// The engine does not support the requested durability with this number of members.
     InvalidDurability,
-    /// A value in `spec.placement` is invalid or not allowed.
+    /// A value in `spec.placement` or `spec.podMetadata` is invalid or not allowed.
     InvalidPlacement,
     /// A label or annotation is invalid, restricted or managed by Backlot.
     InvalidMetadata,
@@ -542,6 +542,8 @@ pub enum Reason {
     ReseedRefused,
     /// A linked Database was replaced by a different one with the same name.
     Replaced,
+    /// The deletion of a LocalDatabaseLink is waiting for an explicit promotion of its Database.
+    PromotionRequired,
     /// A Database left the link and may accept writes independently.
     Released,
     /// A site has a newer state of the link than the hub.

@@ -1,28 +1,34 @@
-//! `Rollout`: one change over many Databases of many sites, in waves.
+//! `DatabaseRollout`: one change applied to many Databases across sites, in waves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube::{CustomResource, KubeSchema};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::Scalar;
-use crate::database::Window;
+use crate::database::MaintenanceWindow;
 use crate::fleet::Address;
 
-/// Which Databases get what, and how fast.
+/// The Databases to update, the change and the pace of the rollout.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
-    kind = "Rollout",
-    plural = "rollouts",
+    version = "v1beta1",
+    kind = "DatabaseRollout",
+    plural = "databaserollouts",
     shortname = "dbrollout",
-    status = "RolloutStatus",
+    status = "DatabaseRolloutStatus",
     derive = "PartialEq",
-    doc = "A version, an image or settings for many Databases, carried out by the hub. kubectl backlot fleet rollout NAME",
-    printcolumn(name = "Class", type_ = "string", json_path = ".spec.selector.class"),
+    doc = "Applies a version, an image or settings to many Databases in waves. Create it in the \
+           hub cluster and follow it with kubectl backlot fleet rollout NAME.",
+    selectable = ".spec.selector.className",
+    printcolumn(
+        name = "Class",
+        type_ = "string",
+        json_path = ".spec.selector.className"
+    ),
     printcolumn(name = "Wave", type_ = "integer", json_path = ".status.wave"),
     printcolumn(name = "Done", type_ = "string", json_path = ".status.progress"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.summary"),
@@ -33,45 +39,54 @@ use crate::fleet::Address;
     )
 )]
 #[serde(rename_all = "camelCase")]
-pub struct RolloutSpec {
-    /// The Databases. Those of a site are chosen once, when it first answers. Immutable.
-    #[x_kube(validation = Rule::new("self == oldSelf").message("spec.selector is immutable; use spec.skip, or create another Rollout"))]
+pub struct DatabaseRolloutSpec {
+    /// Selects the Databases to update. It is evaluated once per site, when the site is first
+    /// reachable. Immutable.
+    #[x_kube(validation = Rule::new("self == oldSelf").message("spec.selector is immutable; use spec.skip, or create another DatabaseRollout"))]
     pub selector: Selector,
-    /// What is written into their specs. Immutable.
+    /// The change to apply to each Database's spec. Immutable.
     #[x_kube(
-        validation = Rule::new("self == oldSelf").message("spec.change is immutable; create another Rollout"),
-        validation = Rule::new("has(self.version) || has(self.image) || has(self.config) && size(self.config) > 0").message("spec.change: name a version, an image or a setting"),
-        validation = Rule::new("!(has(self.version) && has(self.image))").message("spec.change: name a version or an image, not both")
+        validation = Rule::new("self == oldSelf").message("spec.change is immutable; create another DatabaseRollout"),
+        validation = Rule::new("has(self.version) || has(self.image) || has(self.config) && size(self.config) > 0").message("spec.change must set version, image or config"),
+        validation = Rule::new("!(has(self.version) && has(self.image))").message("spec.change.version and spec.change.image are mutually exclusive")
     )]
     pub change: Change,
-    /// Who goes first.
+    /// The Databases to update first. Defaults to one canary.
     #[serde(default)]
     pub canaries: Canaries,
-    /// How many Databases are changed at once.
+    /// Limits on the number of Databases that are updated concurrently.
     #[serde(default)]
     pub max_concurrent: Limits,
-    /// How long all that were changed must stay well before the next wave, and after the last.
-    #[serde(default = "five_minutes")]
-    #[schemars(length(min = 1, max = 32))]
+    /// How long all updated Databases must stay healthy after each wave, including the last. From
+    /// 0s to 30d. Defaults to 5m.
+    #[serde(default = "default_soak")]
+    #[schemars(schema_with = "crate::schema::duration")]
     pub soak: String,
-    /// How long one Database may take. Its waits for an approval or its window do not count.
-    #[serde(default = "an_hour")]
-    #[schemars(length(min = 1, max = 32))]
+    /// How long the update of one Database may take before the rollout halts. Time spent waiting
+    /// for an approval or a maintenance window is excluded. From 10s to 30d. Defaults to 1h.
+    #[serde(default = "default_timeout")]
+    #[schemars(schema_with = "crate::schema::duration")]
     pub timeout: String,
-    /// When waves may begin; always when absent. Each Database's own window holds, too.
+    /// Restricts when waves may start. By default they start at any time. Each Database's own
+    /// maintenance window also applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<Window>,
-    /// No further spec is edited; Databases go on with what they were given.
+    pub maintenance_window: Option<MaintenanceWindow>,
+    /// Stops further changes to Database specs. Updates that have already started continue.
+    /// Defaults to false.
     #[serde(default)]
     pub paused: bool,
-    /// Databases that were changed get back what they had, without canaries, soak or window. Cannot be unset.
+    /// Restores the previous values of the updated Databases, ignoring `canaries`, `soak` and
+    /// `maintenanceWindow`. Cannot be unset.
     #[serde(default)]
-    #[x_kube(validation = Rule::new("self || !oldSelf").message("spec.rollback cannot be unset; create another Rollout"))]
+    #[x_kube(validation = Rule::new("self || !oldSelf").message("spec.rollback cannot be unset; create another DatabaseRollout"))]
     pub rollback: bool,
-    /// Change this number to retry failed or refused Databases.
-    #[serde(default)]
-    pub retry: u64,
-    /// What is left as it is, and holds nothing up: SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME.
+    /// Set this to a new value to retry the Databases in the Failed or Refused phase. Removing it
+    /// has no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub retry_request_id: Option<String>,
+    /// Databases to exclude, as SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. They are not changed
+    /// further and do not block the rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 256),
@@ -80,71 +95,121 @@ pub struct RolloutSpec {
     pub skip: Vec<String>,
 }
 
-/// `spec.soak` where it is absent.
+/// Default value of `spec.soak`.
 pub const DEFAULT_SOAK: &str = "5m";
 
-fn five_minutes() -> String {
+fn default_soak() -> String {
     DEFAULT_SOAK.to_owned()
 }
 
-fn an_hour() -> String {
+fn default_timeout() -> String {
     "1h".to_owned()
 }
 
-/// Which Databases; all of it must hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Whether a label selector has no requirements.
+pub fn selects_everything(selector: &LabelSelector) -> bool {
+    selector.match_labels.iter().all(BTreeMap::is_empty)
+        && selector.match_expressions.iter().all(Vec::is_empty)
+}
+
+/// A label selector with size limits, which bound the cost of the CEL rules.
+fn label_selector_schema(generator: &mut SchemaGenerator) -> Schema {
+    let mut labels = crate::schema::labels(generator).to_value();
+    labels["description"] = "Labels that a Database must have.".into();
+    let requirement = json_schema!({
+        "type": "object",
+        "required": ["key", "operator"],
+        "properties": {
+            "key": {"description": "Label key.", "type": "string", "minLength": 1, "maxLength": 317},
+            "operator": {
+                "description": "Relationship of the label to the values.",
+                "type": "string",
+                "enum": ["In", "NotIn", "Exists", "DoesNotExist"]
+            },
+            "values": {
+                "description": "Label values. Required for In and NotIn, and empty otherwise.",
+                "type": "array",
+                "maxItems": 64,
+                "items": {"type": "string", "maxLength": 63}
+            }
+        },
+        "x-kubernetes-validations": [{
+            "rule": "(self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)",
+            "message": "values must be set for In and NotIn, and empty for Exists and DoesNotExist"
+        }]
+    });
+    json_schema!({
+        "type": "object",
+        "x-kubernetes-map-type": "atomic",
+        "properties": {
+            "matchLabels": labels,
+            "matchExpressions": {
+                "description": "Label requirements, all of which a Database must meet.",
+                "type": "array",
+                "maxItems": 16,
+                "items": requirement
+            }
+        }
+    })
+}
+
+/// Selects Databases. A Database must match every field that is set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Selector {
-    /// Their class: versions and settings mean something within one only.
+    /// Name of the DatabaseClass. Required, because versions and settings are specific to a class.
     #[schemars(length(min = 1, max = 63))]
-    pub class: String,
-    /// Their sites; all when absent.
+    pub class_name: String,
+    /// Sites to include. Defaults to all sites.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 63)))]
     pub sites: Vec<String>,
-    /// Their namespaces; all when absent.
+    /// Namespaces to include. Defaults to all namespaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 63)))]
     pub namespaces: Vec<String>,
-    /// Labels that they have.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "crate::schema::labels")]
-    pub match_labels: BTreeMap<String, String>,
-    /// They run an engine version before this one, e.g. "4.1.2".
+    /// Selects Databases by label. Defaults to all Databases.
+    #[serde(default, skip_serializing_if = "selects_everything")]
+    #[schemars(schema_with = "label_selector_schema")]
+    pub label_selector: LabelSelector,
+    /// Selects only Databases whose engine version is lower than this one, for example "4.1.2".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), regex(pattern = r"^[0-9]{1,9}(\.[0-9]{1,9})*$"))]
-    pub below: Option<String>,
+    pub version_below: Option<String>,
 }
 
-/// An edit of specs.
+/// A change to the spec of a Database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Change {
-    /// A version of the class.
+    /// A version offered by the DatabaseClass. Mutually exclusive with `image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub version: Option<String>,
-    /// An image, or its digest `sha256:…`: Databases get the version under which their site's class offers it.
+    /// An image reference or a `sha256:` digest. Each Database is set to the version under which
+    /// its site's DatabaseClass offers this image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Settings; others stay.
+    /// Settings to merge into `spec.config`. Other settings are unchanged.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
 }
 
-/// The Databases that must be done, and stay well, before any other is changed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Databases that must be updated and stay healthy before any others are changed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Canaries {
-    /// How many.
+    /// Number of canaries. Defaults to 1.
     #[schemars(range(max = 100))]
     pub count: usize,
-    /// Labels that they have; any Database may be one when absent.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "crate::schema::labels")]
-    pub match_labels: BTreeMap<String, String>,
-    /// The others wait until this is set to false.
+    /// Restricts the canaries to Databases with matching labels. By default any selected Database
+    /// can be a canary.
+    #[serde(default, skip_serializing_if = "selects_everything")]
+    #[schemars(schema_with = "label_selector_schema")]
+    pub label_selector: LabelSelector,
+    /// Pauses the rollout after the canaries until this is set to false. Defaults to false.
     pub pause_after: bool,
 }
 
@@ -152,28 +217,28 @@ impl Default for Canaries {
     fn default() -> Self {
         Self {
             count: 1,
-            match_labels: BTreeMap::new(),
+            label_selector: LabelSelector::default(),
             pause_after: false,
         }
     }
 }
 
-/// The most Databases at once; where absent, only `total` holds.
+/// Concurrency limits. Optional limits apply only when set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Limits {
-    /// In all: the size of a wave.
+    /// Maximum number of concurrent updates, and therefore the size of a wave. Defaults to 10.
     #[schemars(range(min = 1, max = 100))]
     pub total: usize,
-    /// Of one site.
+    /// Maximum number of concurrent updates per site.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub per_site: Option<usize>,
-    /// With a member in one zone of a site.
+    /// Maximum number of concurrently updated Databases with a member in the same zone of a site.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub per_zone: Option<usize>,
-    /// Of one team, that is one namespace in all sites.
+    /// Maximum number of concurrent updates per namespace name, counted across all sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub per_namespace: Option<usize>,
@@ -190,150 +255,157 @@ impl Default for Limits {
     }
 }
 
-/// How far it is. A Database's turn is written here before its spec is edited.
+/// Progress of the rollout. The hub records each update here before it changes the Database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct RolloutStatus {
+pub struct DatabaseRolloutStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// One line for people.
+    /// Human-readable, one-line summary.
     pub summary: String,
-    /// Done of all that are to be changed, e.g. `12/370`.
+    /// Number of updated Databases out of those that need the change, for example `12/370`.
     pub progress: String,
-    /// Number of the last wave that has begun.
+    /// Number of the most recently started wave.
     pub wave: u32,
-    /// Since when nothing is at work and all that were changed are well.
+    /// Time since which no update has been running and all updated Databases have been healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub soaking_since: Option<Time>,
-    /// The `spec.retry` that was acted on.
-    pub observed_retry: u64,
-    /// Whether `targets` tell of the rollback.
+    pub soak_start_time: Option<Time>,
+    /// The last `spec.retryRequestId` that was processed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_retry_request_id: Option<String>,
+    /// Whether `targets` describes the progress of a rollback.
     pub rolling_back: bool,
-    /// Sites whose Databases were chosen.
+    /// Sites for which the selector has been evaluated.
     #[schemars(with = "Vec<String>")]
     pub sites: BTreeSet<String>,
     /// Selected sites that have not been reachable yet, so their Databases are unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pending_sites: Vec<String>,
-    /// The Databases.
+    /// Progress of each selected Database.
     pub targets: Vec<Target>,
-    /// Complete; Halted while it needs a person.
+    /// `Complete` is true when the rollout has finished. `Halted` is true while it needs manual
+    /// intervention.
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
 }
 
-/// One Database of a Rollout.
+/// Progress of one Database in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Target {
-    /// Where it is.
+    /// Address of the Database.
     #[serde(flatten)]
     pub address: Address,
-    /// Its UID: another Database of the same name is left alone.
+    /// UID of the Database. A different Database with the same name is not updated.
     pub uid: String,
-    /// How far it is.
+    /// Phase of the update.
     pub phase: Phase,
-    /// What holds it up.
+    /// Why the update is blocked, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
-    /// How often it has fallen ill since it was done.
+    /// Number of times that the Database became unhealthy after its update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relapses: Option<u8>,
-    /// Why it is held up or has ended, for people.
+    pub unhealthy_count: Option<u8>,
+    /// Human-readable explanation of `phase` or `hold`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The last wave that it missed because its site did not answer a dry run. Others are asked first.
+    /// The last wave that the Database missed because its site did not respond to a dry run. Other
+    /// Databases are tried first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_wave: Option<u32>,
-    /// Whether it has failed with the edit, and is given another chance: no wave begins before it is done.
+    /// Whether the Database is being retried after failing with the change applied. No wave starts
+    /// until it is done.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,
-    /// Its wave.
+    /// The wave that includes the Database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<u32>,
-    /// Generation of its spec when the edit was planned or refused.
+    /// Generation of the Database when the change was planned or rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<i64>,
-    /// Since when it is at work; when it is done, since when it is not well.
+    /// In the Updating phase, the time from which the timeout is measured. In the Done phase, the
+    /// time at which the Database became unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
-    /// The version of the class that it gets.
+    pub last_transition_time: Option<Time>,
+    /// The DatabaseClass version to which the Database is updated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// What it had before its turn.
+    /// State before the update, used for rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Before>,
 }
 
-/// What a Database had of that which is changed.
+/// State of a Database before its update.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Before {
-    /// The version of its class, if that is changed.
+    /// Previous DatabaseClass version, if the rollout changes the version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Those of the settings that it had.
+    /// Previous values of the changed settings. Settings that were unset are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::any_object")]
     pub config: BTreeMap<String, Scalar>,
-    /// Whether its backups were in order.
+    /// Whether the Database's backups were healthy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub protected: bool,
 }
 
-/// How far a Database is; first what a person should look at.
+/// Phase of one Database's update, ordered by decreasing need for attention.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Phase {
-    /// It fares worse than before, and the Rollout halts.
+    /// The update timed out, was reverted or left the Database unhealthy. The rollout halts.
     Failed,
-    /// Its operator would refuse the edit, or keeps a setting against a rollback.
+    /// The site's operator would reject the change, or cannot roll back a setting.
     Refused,
-    /// Its turn has come.
+    /// The update is in progress.
     Updating,
-    /// Its turn has not come.
+    /// The update has not started.
     #[default]
     Pending,
-    /// The edit is in force.
+    /// The change is in effect.
     Done,
-    /// It needs no edit, or was deleted.
+    /// The Database needs no change or was deleted.
     Unchanged,
 }
 
-/// What holds a Database up.
+/// Why the update of a Database is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Hold {
-    /// Its owner, its window, or something else that is not the change's doing.
+    /// The Database is waiting for an approval, its maintenance window or something else unrelated
+    /// to the change.
     Waiting,
-    /// Its site does not answer.
+    /// The hub cannot reach the site.
     SiteUnreachable,
-    /// It is done, and was last seen worse than before.
-    Unwell,
+    /// The Database was updated and is less healthy than before.
+    Unhealthy,
 }
 
 impl Target {
-    /// It is in this phase, held by nothing, and its clock stands.
+    /// Sets the phase and clears the hold, the message and the timer.
     pub fn enter(&mut self, phase: Phase) {
         self.phase = phase;
-        (self.hold, self.message, self.since) = (None, None, None);
+        (self.hold, self.message, self.last_transition_time) = (None, None, None);
     }
 
-    /// The same for a phase in which it does not go on, and why.
+    /// Like [`enter`](Self::enter), with a message that explains why the update stopped.
     pub fn end(&mut self, phase: Phase, why: &str) {
         self.enter(phase);
         self.message = Some(why.to_owned());
     }
 
-    /// It stays in its phase, and its clock stands.
+    /// Records a hold and clears the timer, without changing the phase.
     pub fn hold_for(&mut self, hold: Hold, why: &str) {
         self.end(self.phase, why);
         self.hold = Some(hold);
     }
 }
 
-impl RolloutSpec {
-    /// Whether `skip` names this site or address, or what it lies in.
+impl DatabaseRolloutSpec {
+    /// Whether `skip` covers the given site or address.
     pub fn skips(&self, place: &impl ToString) -> bool {
         let place = place.to_string();
         let is_within = |skipped: &String| {
@@ -345,8 +417,8 @@ impl RolloutSpec {
     }
 }
 
-impl RolloutStatus {
-    /// Whether the condition of this type is true.
+impl DatabaseRolloutStatus {
+    /// Whether the condition of the given type is true.
     pub fn is(&self, kind: &str) -> bool {
         self.conditions
             .iter()

@@ -1,19 +1,19 @@
-//! A value that people write as a number or as text: `200`, `"2Gi"`.
+//! A value that is either a number or a string, such as `200` or `"2Gi"`.
 //!
-//! Invariant: whatever number the API server lets pass can be read. Kubernetes' own `IntOrString`
-//! holds 32 bits; one larger number in one object would keep the operator from listing any.
+//! Invariant: every number that the API server admits can be deserialized. `IntOrString` holds only
+//! 32 bits, so a larger number in one object would fail every list request.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A number of any size, or text.
+/// A number of any size, or a string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Scalar {
-    /// As written without quotes.
+    /// A JSON number.
     Number(serde_json::Number),
-    /// As written with quotes.
+    /// A JSON string.
     Text(String),
 }
 

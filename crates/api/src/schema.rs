@@ -1,6 +1,5 @@
-//! Schemas that `schemars` cannot derive the way Kubernetes wants them.
+//! Field schemas that `schemars` cannot derive in the form that Kubernetes requires.
 
-use backlot_standard::manifest::DurabilityLevel;
 use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON,
@@ -18,9 +17,8 @@ pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Settings: values are text or whole numbers. The bounds keep one object from filling the memory of
-/// an operator that looks after everybody's; images have fewer than 40 settings with names of at most
-/// 53 characters.
+/// Engine settings with string or integer values. The size limits prevent a single object from
+/// exhausting the memory of the operator.
 pub fn settings(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -28,12 +26,12 @@ pub fn settings(_: &mut SchemaGenerator) -> Schema {
         "additionalProperties": {"x-kubernetes-int-or-string": true, "maxLength": 1024},
         "x-kubernetes-validations": [{
             "rule": "self.all(key, key.size() <= 64)",
-            "message": "names of settings have at most 64 characters"
+            "message": "setting names must have at most 64 characters"
         }]
     })
 }
 
-/// Annotations; they are kept with every revision.
+/// Annotations. They are limited in size because every revision stores a copy.
 pub fn annotations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -42,7 +40,7 @@ pub fn annotations(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Labels, as long as Kubernetes lets them be.
+/// Labels, with the Kubernetes length limit on values.
 pub fn labels(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -51,7 +49,7 @@ pub fn labels(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Tolerations, with taints as long as Kubernetes lets them be.
+/// Tolerations, with the Kubernetes length limits of taints.
 pub fn tolerations(generator: &mut SchemaGenerator) -> Schema {
     let mut item = generator.subschema_for::<Toleration>().to_value();
     for (text, longest) in [("key", 317), ("value", 63), ("operator", 6), ("effect", 16)] {
@@ -60,16 +58,29 @@ pub fn tolerations(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "maxItems": 32, "items": item})
 }
 
-/// A level of durability. The type's own description would hide that of the field.
-pub fn durability(_: &mut SchemaGenerator) -> Schema {
+/// A duration such as `90s`, `1h30m` or `30d`. The operator checks the range.
+///
+/// An `Option` field also needs `#[serde(default)]`, or the schema marks it as required.
+pub fn duration(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "string",
-        "nullable": true,
-        "enum": [DurabilityLevel::Quorum, DurabilityLevel::Async]
+        "minLength": 2,
+        "maxLength": 32,
+        "pattern": "^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$"
     })
 }
 
-/// Any object; its content is checked by the standard's own types.
+/// A cron schedule with five fields, or a macro such as `@daily`. The operator checks the ranges.
+///
+/// An `Option` field also needs `#[serde(default)]`, or the schema marks it as required.
+pub fn cron(_: &mut SchemaGenerator) -> Schema {
+    let macros = "@(yearly|annually|monthly|weekly|daily|midnight|hourly)";
+    let fields = "[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3}";
+    let pattern = format!("^({macros}|{fields})$");
+    json_schema!({"type": "string", "maxLength": 128, "pattern": pattern})
+}
+
+/// An arbitrary object, which is validated only when it is deserialized.
 pub fn any_object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
 }
@@ -86,12 +97,12 @@ pub fn conditions(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// A moment as in RFC 3339.
+/// An RFC 3339 timestamp.
 pub fn moment(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "string", "format": "date-time", "maxLength": 40, "nullable": true})
 }
 
-/// Names within an engine, or their beginnings with `*`: engines grant rights no finer.
+/// Names of engine objects, or name prefixes followed by `*`.
 pub fn patterns(_: &mut SchemaGenerator) -> Schema {
     let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._-]+[*]?$"});
     json_schema!({"type": "array", "maxItems": 32, "items": item})
@@ -101,7 +112,10 @@ pub fn patterns(_: &mut SchemaGenerator) -> Schema {
 pub fn default_observed_generation(definition: &mut CustomResourceDefinition) {
     let statuses = definition.spec.versions.iter_mut().filter_map(|version| {
         let root = version.schema.as_mut()?.open_api_v3_schema.as_mut()?;
-        root.properties.as_mut()?.get_mut("status")
+        let status = root.properties.as_mut()?.get_mut("status")?;
+        // A status without conditions is informational, so GitOps tools must not wait for it.
+        let has_conditions = status.properties.as_ref()?.contains_key("conditions");
+        has_conditions.then_some(status)
     });
     for status in statuses {
         status.default = Some(JSON(json!({"observedGeneration": -1})));

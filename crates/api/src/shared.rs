@@ -1,4 +1,4 @@
-//! A value that many hold and hardly anybody changes.
+//! A reference-counted, copy-on-write value.
 
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut};
@@ -8,8 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A value that is not copied when it is cloned. Who changes it gets a copy of its own, and nobody
-/// else sees the change.
+/// A value that is cheap to clone. Mutation copies the value first, so other clones are unaffected.
 #[derive(Debug, Default, PartialEq)]
 pub struct Shared<T>(Arc<T>);
 
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_changes_a_shared_value_changes_it_for_nobody_else() {
+    fn mutation_does_not_affect_other_clones() {
         let first = Shared::from(vec![1]);
         let mut second = first.clone();
         assert!(Arc::ptr_eq(&first.0, &second.0), "cloning copies nothing");

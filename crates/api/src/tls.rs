@@ -1,52 +1,55 @@
-//! TLS between a Database and its clients, and among its members.
+//! TLS and credential rotation of a Database.
 
 use backlot_standard::tls::Stage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// TLS, with certificates of the Database's own authority or of cert-manager.
+/// TLS settings. Certificates are issued by the Database's own CA or by cert-manager.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// Required refuses clear text; Optional lets old clients in with it; Disabled. When absent a Database stays as it is, and a
-    /// new one is Required if its type has TLS.
+    /// Required rejects plaintext clients. Optional accepts both TLS and plaintext clients.
+    /// Disabled turns TLS off. If not set, an existing Database keeps its mode, and a new one uses
+    /// Required if the image supports TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<TlsMode>,
-    /// How long a certificate holds; 90d when absent. It is renewed after two thirds of that.
+    /// Validity period of certificates. Defaults to 90d. Certificates are renewed after two thirds
+    /// of this period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 32))]
+    #[schemars(schema_with = "crate::schema::duration")]
     pub duration: Option<String>,
-    /// When the authority is replaced, with all keys; every 5 years when absent.
-    #[serde(default, skip_serializing_if = "Rotation::is_absent")]
+    /// Rotation of the CA and all private keys. The interval defaults to 5 years.
+    #[serde(default, skip_serializing_if = "Rotation::is_empty")]
     pub rotation: Rotation,
-    /// Who signs, by cert-manager; an authority of the Database's own when absent.
+    /// The cert-manager issuer that signs the certificates. By default the Database has its own CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
 }
 
-/// An issuer of cert-manager, named as in its Certificates.
+/// Reference to a cert-manager issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct IssuerRef {
-    /// Its name.
+    /// Name of the issuer.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// `ClusterIssuer`, or the kind of an external issuer; `Issuer` when absent.
-    #[serde(default = "IssuerRef::usual_kind")]
+    /// Kind of the issuer: `Issuer` (the default), `ClusterIssuer` or an external issuer kind.
+    #[serde(default = "IssuerRef::default_kind")]
     #[schemars(length(min = 1, max = 63))]
     pub kind: String,
-    /// API group of an external issuer.
-    #[serde(default = "IssuerRef::usual_group")]
+    /// API group of the issuer. Defaults to `cert-manager.io`.
+    #[serde(default = "IssuerRef::default_group")]
     #[schemars(length(min = 1, max = 253))]
     pub group: String,
 }
 
 impl IssuerRef {
-    fn usual_kind() -> String {
+    fn default_kind() -> String {
         "Issuer".to_owned()
     }
 
-    fn usual_group() -> String {
+    fn default_group() -> String {
         "cert-manager.io".to_owned()
     }
 }
@@ -58,72 +61,74 @@ impl std::fmt::Display for IssuerRef {
 }
 
 impl Tls {
-    pub(crate) fn is_absent(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// What clients must do.
+/// Whether connections use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TlsMode {
-    /// They must use TLS.
+    /// Clients and members must use TLS.
     Required,
-    /// They may; members do.
+    /// Members use TLS. Clients may use TLS or plaintext.
     Optional,
-    /// Nobody does.
+    /// Connections to the engine are not encrypted.
     Disabled,
 }
 
-/// When a credential is replaced.
+/// Rotation policy for a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rotation {
-    /// After this time, e.g. "30d".
+    /// Time between automatic rotations, for example "30d". Must be longer than `overlap`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 32))]
-    pub every: Option<String>,
-    /// At once, whenever this has a new value.
+    #[schemars(schema_with = "crate::schema::duration")]
+    pub interval: Option<String>,
+    /// Set this to a new value to request an immediate rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub request_id: Option<String>,
-    /// Time that clients have to read their binding again, while the old one still works; 24h when absent.
+    /// Period in which the previous credential remains valid. Clients must reload the binding
+    /// Secret within it. Defaults to 24h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 32))]
+    #[schemars(schema_with = "crate::schema::duration")]
     pub overlap: Option<String>,
 }
 
 impl Rotation {
-    pub(crate) fn is_absent(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// How far the rotation of a Database's own keys and passwords is.
+/// Progress of the rotation of internal keys and built-in passwords.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RotationStatus {
-    /// What goes on, or what was replaced and what was not.
+    /// Human-readable progress or result of the rotation.
     pub message: String,
-    /// When the last one was over.
+    /// Time at which the last rotation completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_rotated: Option<Time>,
-    /// Changes with the keys between operator and agents.
+    pub last_rotation_time: Option<Time>,
+    /// Internal. Opaque value that changes with the keys used between the operator and agents.
     pub keys: String,
-    /// Steps that the cluster's Secret has taken. A copy with fewer is an old one.
+    /// Internal. Number of rotation steps applied to the cluster Secret. A Secret with fewer steps
+    /// is an outdated copy.
     pub steps: u32,
 }
 
-/// How far members are with TLS.
+/// Observed TLS state of the members.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsStatus {
-    /// The mode that is wanted; it stays when the spec names none.
+    /// Desired TLS mode. It is retained when `spec.tls.mode` is not set.
     pub mode: TlsMode,
-    /// What members are told on the way there.
+    /// Current stage of the transition to the desired mode.
     pub stage: Stage,
-    /// Whether all have confirmed that.
+    /// Whether every member has applied the current stage.
     pub applied: bool,
-    /// When the certificate ends that members were seen to serve.
+    /// Expiry time of the certificate that members were observed to serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_after: Option<Time>,
 }

@@ -1,11 +1,11 @@
-//! `TLSRoute`, as far as Backlot reads and writes it. Its definition comes with the Gateway API, from 1.5 on.
+//! The subset of `TLSRoute` that Backlot uses. Gateway API 1.5 or later provides the definition.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Which names lead where.
+/// Maps host names to Services.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "gateway.networking.k8s.io",
@@ -17,30 +17,30 @@ use serde_json::Value;
     status = "TlsRouteStatus",
     derive = "PartialEq",
     schema = "disabled",
-    doc = "Connections that a Gateway passes on by the name which their TLS asks for."
+    doc = "Routes TLS connections through a Gateway by server name (SNI)."
 )]
 #[serde(rename_all = "camelCase", default)]
 pub struct TlsRouteSpec {
-    /// The Gateways.
+    /// Gateways that the route attaches to.
     pub parent_refs: Vec<Value>,
-    /// The names.
+    /// Host names to match against the TLS server name (SNI).
     pub hostnames: Vec<String>,
-    /// The Services.
+    /// Rules that select the backend Services.
     pub rules: Vec<Value>,
 }
 
-/// What Gateways say.
+/// Observed state of the route.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TlsRouteStatus {
-    /// One for each.
+    /// State of the route for each Gateway.
     pub parents: Vec<Parent>,
 }
 
-/// What one Gateway says.
+/// State of the route for one Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Parent {
-    /// `Accepted` and `ResolvedRefs`.
+    /// The `Accepted` and `ResolvedRefs` conditions.
     pub conditions: Vec<Condition>,
 }

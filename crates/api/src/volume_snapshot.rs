@@ -1,4 +1,5 @@
-//! `VolumeSnapshot`, as far as Backlot reads and writes it. Its definition comes with the cluster's snapshot controller.
+//! The subset of `VolumeSnapshot` that Backlot uses. The CSI snapshot controller provides the
+//! definition.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, ResourceExt as _};
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Scalar, labels};
 
-/// What is copied, and by whom.
+/// Source and class of a snapshot.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "snapshot.storage.k8s.io",
@@ -16,78 +17,79 @@ use crate::{Scalar, labels};
     status = "VolumeSnapshotStatus",
     derive = "PartialEq",
     schema = "disabled",
-    doc = "A copy of a volume that a storage driver keeps."
+    doc = "A point-in-time copy of a volume, managed by a storage driver."
 )]
 #[serde(rename_all = "camelCase", default)]
 pub struct VolumeSnapshotSpec {
     /// Name of the VolumeSnapshotClass.
     pub volume_snapshot_class_name: String,
-    /// The volume.
+    /// Volume to snapshot.
     pub source: Source,
 }
 
-/// A volume that is copied.
+/// Source volume of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Source {
-    /// Name of its claim.
+    /// Name of the PersistentVolumeClaim.
     pub persistent_volume_claim_name: String,
 }
 
-/// How far the driver is.
+/// Progress reported by the storage driver.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VolumeSnapshotStatus {
-    /// The moment that the copy is of, once it is cut.
+    /// Time when the driver took the snapshot.
     pub creation_time: Option<Time>,
-    /// Whether volumes can be made from it.
+    /// Whether volumes can be restored from the snapshot.
     pub ready_to_use: bool,
-    /// Smallest such volume.
+    /// Minimum size of a restored volume.
     pub restore_size: Option<Scalar>,
-    /// The last failure; the driver tries again.
+    /// Most recent error. The driver retries automatically.
     pub error: Option<Failure>,
 }
 
-/// A failure of the driver.
+/// An error reported by the storage driver.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Failure {
-    /// What it said.
+    /// Error message.
     pub message: String,
 }
 
-/// What a snapshot holds: JSON in its annotation [`labels::CONTENT`].
+/// Metadata of a snapshot, stored as JSON in the [`labels::CONTENT`] annotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Content {
-    /// UID of the Backup for which it was made.
+    /// UID of the DatabaseBackup that requested the snapshot.
     pub backup: String,
     /// Name of the engine.
     pub engine: String,
-    /// Its version.
+    /// Version of the engine.
     pub version: String,
-    /// The member, which led.
+    /// Name of the source member, which was the leader.
     pub member: String,
-    /// Its term, where the type has those.
+    /// Leader term of the member, if the engine has terms.
     pub term: Option<u64>,
-    /// Identity of its volume.
+    /// Unique ID of the member's volume.
     pub incarnation: Option<String>,
-    /// Whether its log was archived.
+    /// Whether log archiving was enabled.
     pub has_log: bool,
 }
 
 impl VolumeSnapshot {
-    /// What it holds, if Backlot made it.
+    /// Returns the metadata of a snapshot that Backlot created.
     pub fn content(&self) -> Option<Content> {
         serde_json::from_str(self.annotations().get(labels::CONTENT)?).ok()
     }
 
-    /// A time by which it was cut, if it is known to be a leader's. Drivers' own times are not exact.
+    /// Returns an upper bound of the snapshot time, if the source is confirmed to have been the
+    /// leader. The times that drivers report are imprecise.
     pub fn cut_by(&self) -> Option<jiff::Timestamp> {
         self.annotations().get(labels::CUT_BY)?.parse().ok()
     }
 
-    /// The moment that it is of, while it can be restored.
+    /// Returns the creation time if the snapshot can be restored.
     pub fn moment(&self) -> Option<&Time> {
         let status = self.status.as_ref().filter(|it| it.ready_to_use)?;
         let stays = self.metadata.deletion_timestamp.is_none();

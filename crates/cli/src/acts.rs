@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, ensure};
 use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
 use backlot_api::reason::has_reason;
-use backlot_api::{Database, Operation, labels};
+use backlot_api::{Database, DatabaseOperation, labels};
 use backlot_core::origin;
 use backlot_core::status::NEEDS_A_PERSON;
 use backlot_core::stopping::is_stopped;
@@ -22,8 +22,8 @@ const PATIENCE: u32 = 120;
 /// Creates an Operation with this act, and waits for its end.
 pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()> {
     named.running(&client).await?;
-    act["database"] = json!(named.database);
-    let operation = Operation::new("", serde_json::from_value(act)?);
+    act["databaseName"] = json!(named.database);
+    let operation = DatabaseOperation::new("", serde_json::from_value(act)?);
     named
         .order(&client, operation, |it| {
             it.status.unwrap_or_default().conditions
@@ -33,18 +33,18 @@ pub async fn operate(client: Client, named: Named, mut act: Value) -> Result<()>
 
 /// Cancels the Database's Operations that are not over, or the one with this name.
 pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Result<()> {
-    let api = named.api::<Operation>(&client);
+    let api = named.api::<DatabaseOperation>(&client);
     let mut open = api.list(&ListParams::default()).await?.items;
     let only = only
         .as_deref()
         .map(|it| it.rsplit('/').next().unwrap_or(it));
     open.retain(|it| {
-        it.spec.database == named.database && !it.is_over() && it.spec.restore.is_none()
+        it.spec.database_name == named.database && !it.is_over() && it.spec.restore.is_none()
     });
     open.retain(|it| only.is_none_or(|name| it.name_any() == name));
     ensure!(
         !open.is_empty(),
-        "{} has no such Operation that could be cancelled; an edit is taken back by setting the spec back",
+        "{} has no such DatabaseOperation that could be cancelled; an edit is taken back by setting the spec back",
         named.database
     );
     // The last first, so that none gets its turn meanwhile.
@@ -52,7 +52,7 @@ pub async fn cancel(client: Client, named: Named, only: Option<String>) -> Resul
     for name in open.iter().map(ResourceExt::name_any) {
         let patch = Patch::Merge(json!({"spec": {"cancel": true}}));
         api.patch(&name, &PatchParams::default(), &patch).await?;
-        println!("operation/{name} cancelled; what a member is at goes on to its end");
+        println!("databaseoperation/{name} cancelled; what a member is at goes on to its end");
     }
     Ok(())
 }
@@ -112,7 +112,7 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
             hopeless = if obstacle.is_some() { hopeless + 1 } else { 0 };
             ensure!(hopeless < PATIENCE, "it does not go on without you");
             // An approval changes no generation.
-            let is_done = is_done && (stopped || status.plan.is_none());
+            let is_done = is_done && (stopped || status.pending_plan.is_none());
             if is_done {
                 return Ok(());
             }
@@ -125,7 +125,7 @@ pub async fn wait(client: Client, named: Named) -> Result<()> {
 fn is_held(database: &Database, status: &DatabaseStatus) -> bool {
     let approved = database.annotations().get(labels::APPROVED);
     status
-        .plan
+        .pending_plan
         .as_ref()
         .is_some_and(|plan| Some(&plan.hash) != approved)
         || status

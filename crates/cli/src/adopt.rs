@@ -253,7 +253,7 @@ impl Adoption {
             Some(database) => database,
             None => Database::new(
                 &self.named.database,
-                serde_json::from_value(json!({"class": ""}))?,
+                serde_json::from_value(json!({"className": ""}))?,
             ),
         };
         let mut pod = build::shell_pod(&database, image, &self.platform);

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use backlot_api::backup::BackupSpec;
+use backlot_api::backup::DatabaseBackupSpec;
 use backlot_api::job::{Listed, Outcome};
-use backlot_api::{Backup, BackupStore};
+use backlot_api::{BackupStore, DatabaseBackup};
 use backlot_core::pods::{MOVER_CONTAINER, has_mover_ended, termination};
 use backlot_core::protection::listing_pod;
 use clap::Args;
@@ -49,17 +49,16 @@ pub struct Question {
     operator_namespace: String,
 }
 
-/// Creates a Backup and tells what becomes of it. It goes on when this program is ended.
+/// Creates a DatabaseBackup and tells what becomes of it. It goes on when this program is ended.
 pub async fn order(client: Client, order: Order) -> Result<()> {
-    let spec = BackupSpec {
-        database: order.named.database.clone(),
-        store: order.store,
-        volume_snapshot_class: order.volume_snapshot_class,
+    let spec = DatabaseBackupSpec {
+        store_name: order.store,
+        ..DatabaseBackupSpec::new(order.named.database.clone(), order.volume_snapshot_class)
     };
-    let conditions = |it: Backup| it.status.unwrap_or_default().conditions;
+    let conditions = |it: DatabaseBackup| it.status.unwrap_or_default().conditions;
     order
         .named
-        .order(&client, Backup::new("", spec), conditions)
+        .order(&client, DatabaseBackup::new("", spec), conditions)
         .await
 }
 
@@ -146,7 +145,7 @@ fn text(backups: impl Iterator<Item = Listed>) -> String {
             it.database,
             it.name,
             taken.snapshot.clone(),
-            taken.finished.0.to_string(),
+            taken.completion_time.0.to_string(),
             format!("{} {}", it.engine, it.version),
             taken.bytes.div_ceil(1 << 20).to_string(),
             word(&json!(taken.consistency)),

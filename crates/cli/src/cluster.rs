@@ -166,7 +166,7 @@ impl Named {
         Ok(self.api::<K>(client).list(&own).await?.items)
     }
 
-    /// Creates a Backup or an Operation for it under a new name, and tells what becomes of that until it is over.
+    /// Creates a DatabaseBackup or an Operation for it under a new name, and tells what becomes of that until it is over.
     pub async fn order<K>(
         &self,
         client: &Client,

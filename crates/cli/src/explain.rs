@@ -114,7 +114,7 @@ fn changes(manifest: &Manifest) -> String {
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(
-            "Accounts get {:?} of the kind {}: {}.",
+            "DatabaseAccounts get {:?} of the kind {}: {}.",
             it.access, it.kind, it.description
         )
     });

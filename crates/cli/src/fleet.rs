@@ -1,7 +1,7 @@
 //! `backlot fleet`: questions to the hub's view, and orders to its rollouts and links.
 
 use anyhow::{Result, bail, ensure};
-use backlot_api::Rollout;
+use backlot_api::DatabaseRollout;
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
 use backlot_core::fleet::query::{Filter, Version};
 use backlot_core::fleet::rollout::{Order, is_over};
@@ -76,7 +76,7 @@ enum Command {
         #[command(subcommand)]
         verb: Option<link::Verb>,
     },
-    /// Show what is left of a Rollout and what holds it up, or steer it.
+    /// Show what is left of a DatabaseRollout and what holds it up, or steer it.
     Rollout {
         /// Its name, as in kubectl get dbrollout.
         name: String,
@@ -166,7 +166,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         Some(Command::Rollout { name, verb }) => {
             ensure!(
                 namespace.is_none(),
-                "a Rollout belongs to no namespace; leave -n out"
+                "a DatabaseRollout belongs to no namespace; leave -n out"
             );
             rollout(&Api::all(client), &name, verb, output).await
         }
@@ -248,7 +248,12 @@ async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
     }
 }
 
-async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Output) -> Result<()> {
+async fn rollout(
+    api: &Api<DatabaseRollout>,
+    name: &str,
+    verb: Option<Verb>,
+    output: Output,
+) -> Result<()> {
     let rollout = api.get(name).await?;
     let order = match verb {
         None => return output.print(&rollout, |_| text(&rollout)),
@@ -262,7 +267,7 @@ async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Out
     };
     ensure!(
         order == Order::Rollback || !is_over(&rollout),
-        "{name} is complete; create another Rollout"
+        "{name} is complete; create another DatabaseRollout"
     );
     if let Some(why) = order.objection(&rollout) {
         bail!(why);
@@ -277,7 +282,7 @@ async fn rollout(api: &Api<Rollout>, name: &str, verb: Option<Verb>, output: Out
     Ok(())
 }
 
-fn text(rollout: &Rollout) -> String {
+fn text(rollout: &DatabaseRollout) -> String {
     let Some(status) = rollout
         .status
         .as_ref()
@@ -297,7 +302,7 @@ fn text(rollout: &Rollout) -> String {
     )
 }
 
-async fn wait(api: &Api<Rollout>, name: &str) -> Result<()> {
+async fn wait(api: &Api<DatabaseRollout>, name: &str) -> Result<()> {
     let mut news = News::default();
     loop {
         let rollout = api.get(name).await?;

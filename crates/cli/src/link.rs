@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::Reason;
-use backlot_api::link::{DatabaseLink, DatabaseLinkStatus, Family, Side};
+use backlot_api::link::{DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Family, Side};
 use clap::Subcommand;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
@@ -18,14 +18,14 @@ pub enum Verb {
     Switchover {
         /// Its site, or `source` or `target`.
         to: String,
-        /// Do not wait for the writer, and lose what has not arrived. Takes the link's consent.
-        #[arg(long, value_name = "CONSENT")]
+        /// Force a failover, losing unreplicated writes. Takes the link's confirmation token.
+        #[arg(long, value_name = "TOKEN")]
         force: Option<String>,
     },
     /// Replace the data of the one that is not the writer by a copy.
     Reseed {
-        /// As the link shows it.
-        consent: String,
+        /// The confirmation token shown by `fleet link NAME`.
+        token: String,
     },
 }
 
@@ -102,13 +102,16 @@ pub async fn run(
 }
 
 fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
-    let family = link.spec.family;
+    let family = link.spec.topology;
     ensure!(
         family == Family::Mirror,
-        "in a {family:?} both take writes. If a Stretch has lost its source, delete the LinkHalf of the target"
+        "in a {family:?} both take writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target and confirm the promotion"
     );
-    let (consent, spec) = match verb {
-        Verb::Reseed { consent } => (Some(consent), json!({"reseed": consent, "force": null})),
+    let (token, spec) = match verb {
+        Verb::Reseed { token } => (
+            Some(token),
+            json!({"reseed": DataLossConfirmation::accept(token), "forceFailover": null}),
+        ),
         Verb::Switchover { to, force } => {
             let is_named = |side: &Side| {
                 link.spec.at(*side).site == *to || format!("{side:?}").eq_ignore_ascii_case(to)
@@ -122,14 +125,14 @@ fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result
             };
             (
                 force.as_ref(),
-                json!({"writer": side, "force": force, "reseed": null}),
+                json!({"writer": side, "forceFailover": force.as_deref().map(DataLossConfirmation::accept), "reseed": null}),
             )
         }
     };
     let name = link.name_any();
     ensure!(
-        consent.is_none_or(|it| *it == status.consent),
-        "that is not the present consent; look again: kubectl backlot fleet link {name}"
+        token.is_none_or(|it| *it == status.confirmation_token),
+        "the confirmation token is wrong or has expired. To see the current one, run: kubectl backlot fleet link {name}"
     );
     Ok(spec)
 }
@@ -142,7 +145,7 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
     let risk = status
         .condition("SplitBrainRisk")
         .filter(|it| it.status == "True");
-    let (first, second) = match link.spec.family {
+    let (first, second) = match link.spec.topology {
         Family::Mirror => ("Writer", "Mirror"),
         Family::Stretch => ("Writer", "Guest"),
         Family::Peer => ("Peer", "Peer"),
@@ -153,7 +156,8 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         Some(("Status", status.summary.clone())),
         risk.map(|it| ("Warning", it.message.clone())),
         Some(("Lag", status.lag.clone().unwrap_or_default().to_string())),
-        (link.spec.family == Family::Mirror).then(|| ("Consent", status.consent.clone())),
+        (link.spec.topology == Family::Mirror)
+            .then(|| ("Confirmation token", status.confirmation_token.clone())),
     ];
     table(
         ["Link", " "],
@@ -168,12 +172,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_planned_switchover_takes_no_old_consent_along() {
+    fn a_planned_switchover_takes_no_old_token_along() {
         let at = |site| json!({"site": site, "namespace": "shop", "name": "orders"});
-        let spec = json!({"source": at("east"), "target": at("west"), "force": "now"});
+        let spec = json!({"source": at("east"), "target": at("west"), "forceFailover": DataLossConfirmation::accept("now")});
         let link = DatabaseLink::new("geo", serde_json::from_value(spec).unwrap());
         let status = DatabaseLinkStatus {
-            consent: "now".to_owned(),
+            confirmation_token: "now".to_owned(),
             ..DatabaseLinkStatus::default()
         };
         let switch = |to: &str, force: Option<&str>| {
@@ -189,9 +193,12 @@ mod tests {
         };
         assert_eq!(
             switch("west", None),
-            Some(json!({"writer": "Target", "force": null, "reseed": null}))
+            Some(json!({"writer": "Target", "forceFailover": null, "reseed": null}))
         );
-        assert_eq!(switch("source", Some("now")).unwrap()["force"], "now");
+        assert_eq!(
+            switch("source", Some("now")).unwrap()["forceFailover"],
+            json!({"confirmationToken": "now", "acceptDataLoss": true})
+        );
         assert_eq!(
             [switch("north", None), switch("west", Some("then"))],
             [None, None]

@@ -94,7 +94,11 @@ pub async fn apply(client: Client, kubectl: Kubectl, edit: ApplyArguments) -> Re
 
 /// Approves the plan that waits, if it is still the one with this hash, and waits until it is carried out.
 pub async fn approve(client: Client, named: Named, hash: String) -> Result<()> {
-    let held = named.get(&client).await?.status.and_then(|it| it.plan);
+    let held = named
+        .get(&client)
+        .await?
+        .status
+        .and_then(|it| it.pending_plan);
     let name = &named.database;
     let held = held.with_context(|| format!("no plan of {name} waits"))?;
     ensure!(

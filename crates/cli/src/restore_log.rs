@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use backlot_api::BackupStore;
-use backlot_api::backup_store::{PASSWORD, Place, password_of};
+use backlot_api::backup_store::{PASSWORD, StoreLocation, password_of};
 use backlot_mover::store::{Store, credential};
 use backlot_mover::{Site, search, sentence};
 use clap::Args;
@@ -68,8 +68,8 @@ fn download(arguments: &Arguments) -> Result<bool> {
         };
         let manifest = fs::read(store).with_context(invalid)?;
         let manifest: BackupStore = serde_norway::from_slice(&manifest).with_context(invalid)?;
-        match manifest.spec.place() {
-            Place::Claim => {
+        match manifest.spec.location() {
+            StoreLocation::Claim => {
                 bail!("--store: the store is a volume; pass the directory where it is mounted")
             }
             place => Store::open(runtime.handle(), &place, secret)?,

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
-use backlot_api::{Database, Operation};
+use backlot_api::{Database, DatabaseOperation};
 use backlot_core::quantity::show_bytes;
 use backlot_plan::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -25,7 +25,7 @@ struct Seen {
     database: Database,
     members: Inspections,
     /// Those that are not over.
-    operations: Vec<Operation>,
+    operations: Vec<DatabaseOperation>,
     #[serde(skip)]
     pods: Vec<Pod>,
     #[serde(skip)]
@@ -37,11 +37,11 @@ pub async fn print(client: Client, kubectl: Kubectl, Look { named, output }: Loo
     let database = named.get(&client).await?;
     let pods = named.own(&client, &database).await?;
     let mut operations = named
-        .api::<Operation>(&client)
+        .api::<DatabaseOperation>(&client)
         .list(&ListParams::default())
         .await?
         .items;
-    operations.retain(|it| it.spec.database == named.database && !it.is_over());
+    operations.retain(|it| it.spec.database_name == named.database && !it.is_over());
     let seen = Seen {
         members: kubectl.inspect(&pods).await,
         claims: named.own(&client, &database).await?,
@@ -64,7 +64,10 @@ fn text(seen: &Seen, wide: bool) -> String {
         .summary
         .as_deref()
         .unwrap_or("the operator has not seen it yet");
-    let mut text = format!("{name}   {} {version}   {summary}\n", database.spec.class);
+    let mut text = format!(
+        "{name}   {} {version}   {summary}\n",
+        database.spec.class_name
+    );
     if status.observed_generation < database.metadata.generation {
         text += "The last edit was not looked at yet; what follows is of before.\n";
     }
@@ -94,19 +97,19 @@ fn text(seen: &Seen, wide: bool) -> String {
     let change = status.last_leader.and_then(|it| {
         Some(format!(
             "Last change of leader: {} → {} at {:.0}",
-            it.after?, it.member, it.since.0
+            it.previous_member?, it.member, it.start_time.0
         ))
     });
     let backup = status
         .backup
-        .and_then(|it| Some(format!("Last backup: {:.0}", it.last_backup?.0)));
+        .and_then(|it| Some(format!("Last backup: {:.0}", it.last_backup_time?.0)));
     let operations = seen.operations.iter().map(|it| {
         let said = it
             .status
             .as_ref()
             .and_then(|it| find(&it.conditions, "Complete"));
         format!(
-            "operation/{}: {}",
+            "databaseoperation/{}: {}",
             it.name_any(),
             said.map_or("not seen yet", |it| &it.message)
         )
@@ -226,13 +229,13 @@ mod tests {
 
     #[test]
     fn it_looks_like_this() {
-        let member = |name: &str| json!({"name": name, "ordinal": 0, "state": "joined", "revision": 2, "zone": "a"});
+        let member = |name: &str| json!({"name": name, "ordinal": 0, "state": "Joined", "revision": 2, "zone": "a"});
         let revisions = json!([{"number": 1, "version": "1.0", "memoryBytes": 1 << 30}, {"number": 2, "version": "1.1", "memoryBytes": 1 << 30}]);
         let database = json!({
-            "metadata": {"name": "cart", "generation": 2}, "spec": {"class": "acme"},
+            "metadata": {"name": "cart", "generation": 2}, "spec": {"className": "acme"},
             "status": {
                 "observedGeneration": 2, "version": "1.0", "leader": "cart-0",
-                "lastLeader": {"member": "cart-0", "after": "cart-1", "since": "2026-01-01T00:00:00Z"}, "summary": "Updating: cart-1 gets a new pod",
+                "lastLeader": {"member": "cart-0", "previousMember": "cart-1", "startTime": "2026-01-01T00:00:00Z"}, "summary": "Updating: cart-1 gets a new pod",
                 "groups": [{"component": "data", "revisions": revisions, "members": [member("cart-0"), member("cart-1")]}],
                 "conditions": [{"type": "Ready", "status": "False", "reason": "Updating", "message": "1 of 2", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
             },

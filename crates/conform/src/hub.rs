@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Result;
-use backlot_api::link::{DatabaseLink, LinkHalf, Side};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink, Side};
 use backlot_core::link::hub::step;
 use backlot_core::snapshot::Observed;
 use backlot_testkit::api_server::ApiServer;
@@ -71,15 +71,18 @@ pub fn story(server: &ApiServer) -> Vec<String> {
             it.epoch, it.phase, it.writer, status.summary
         ))
     });
-    let halves = server.list::<LinkHalf>(NAMESPACE).into_iter().map(|half| {
-        let (name, it) = (half.name_any(), half.status.unwrap_or_default());
-        let facts = json!({
-            "epoch": it.epoch, "role": it.role, "confirmed": it.confirmed,
-            "token": it.token, "reached": it.reached, "flow": it.flow,
+    let halves = server
+        .list::<LocalDatabaseLink>(NAMESPACE)
+        .into_iter()
+        .map(|half| {
+            let (name, it) = (half.name_any(), half.status.unwrap_or_default());
+            let facts = json!({
+                "epoch": it.epoch, "role": it.role, "confirmed": it.confirmed,
+                "token": it.token, "reached": it.reached, "replicationState": it.replication_state,
+            });
+            let said = it.conditions.first().map_or("", |it| &it.message);
+            format!("half of {name} {facts}: {said}")
         });
-        let said = it.conditions.first().map_or("", |it| &it.message);
-        format!("half of {name} {facts}: {said}")
-    });
     link.into_iter().chain(halves).collect()
 }
 

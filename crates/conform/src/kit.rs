@@ -147,7 +147,7 @@ impl Kit {
     pub fn make_class(&self) -> Result<()> {
         let version = &self.claims.manifest.version;
         let class: DatabaseClass = serde_json::from_value(json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseClass", "metadata": {"name": NAME},
+            "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass", "metadata": {"name": NAME},
             "spec": {"versions": [{"version": version, "image": "backlot/image-under-test:1"}]},
         }))?;
         self.world
@@ -170,13 +170,15 @@ impl Kit {
     /// Creates the Database.
     pub fn create(&mut self, members: u32) -> Result<()> {
         self.records = 0;
-        self.create_with(&json!({"class": NAME, "members": members, "deletionPolicy": "Delete"}))
+        self.create_with(
+            &json!({"className": NAME, "members": members, "deletionPolicy": "Delete"}),
+        )
     }
 
     /// Creates the Database with a whole spec.
     pub fn create_with(&self, spec: &Value) -> Result<()> {
         let database: Database = serde_json::from_value(json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Database",
+            "apiVersion": "backlot.dev/v1beta1", "kind": "Database",
             "metadata": {"name": self.name, "namespace": NAMESPACE}, "spec": spec,
         }))?;
         self.world
@@ -193,12 +195,12 @@ impl Kit {
         components: &BTreeMap<String, u32>,
     ) -> Result<()> {
         self.records = 0;
-        let components: BTreeMap<_, _> = components
+        let components: Vec<_> = components
             .iter()
-            .map(|(name, members)| (name, json!({"members": members})))
+            .map(|(name, members)| json!({"name": name, "members": members}))
             .collect();
         self.create_with(
-            &json!({"class": NAME, "members": members, "deletionPolicy": "Delete", "components": components}),
+            &json!({"className": NAME, "members": members, "deletionPolicy": "Delete", "components": components}),
         )
     }
 
@@ -248,12 +250,16 @@ impl Kit {
     /// Deletes the Database and waits until it and its pods are gone.
     pub fn delete(&self) -> Result<()> {
         // Those that a failed check has left would be taken up by the next Database.
-        for account in self.world.server.list::<backlot_api::Account>(NAMESPACE) {
+        for account in self
+            .world
+            .server
+            .list::<backlot_api::DatabaseAccount>(NAMESPACE)
+        {
             let name = account.name_any();
             drop(
                 self.world
                     .server
-                    .delete::<backlot_api::Account>(NAMESPACE, &name, None),
+                    .delete::<backlot_api::DatabaseAccount>(NAMESPACE, &name, None),
             );
         }
         self.world

@@ -47,7 +47,7 @@ impl Kit {
         }))?;
         let store: BackupStore = from_value(json!({
             "metadata": {"name": STORE},
-            "spec": {"s3": {"bucket": "never-asked"}, "secret": STORE, "namespaces": {}},
+            "spec": {"s3": {"bucket": "never-asked"}, "secretRef": {"name": STORE}, "namespaceSelector": {}},
         }))?;
         let made = server.create(&secret).and_then(|_| server.create(&store));
         made.map(drop).map_err(|refused| anyhow!("{refused}"))

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{
-    DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, Family, LinkGrant, LinkHalf,
-    LinkHalfStatus, LinkRole, Side,
+    DataLossConfirmation, DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, Family, LinkGrant,
+    LinkRole, LocalDatabaseLink, LocalDatabaseLinkStatus, Side,
 };
 use backlot_standard::refusal::{Refusal, reports_missing_records};
 use backlot_standard::verb::Verb;
@@ -73,7 +73,7 @@ pub fn clear(kit: &Kit) -> Result<()> {
         }));
         drop(server.delete::<DatabaseLink>("", LINK, None));
         for name in NAMES {
-            drop(server.delete::<LinkHalf>(NAMESPACE, name, None));
+            drop(server.delete::<LocalDatabaseLink>(NAMESPACE, name, None));
         }
         Ok(hub::story(server).is_empty().then_some(()))
     })
@@ -119,7 +119,7 @@ impl Pair {
         let link: DatabaseLink = serde_json::from_value(json!({
             "metadata": {"name": LINK, "finalizers": [UNLINK]},
             // It is the kit that gives up.
-            "spec": {"family": self.writer.claims.family(), "source": address(Side::Source), "target": address(Side::Target), "timeoutSeconds": 3600},
+            "spec": {"topology": self.writer.claims.family(), "source": address(Side::Source), "target": address(Side::Target), "switchoverTimeoutSeconds": 3600},
         }))?;
         Ok(self.writer.world.server.create(&link).map(drop)?)
     }
@@ -151,10 +151,18 @@ impl Pair {
         (self.status().conditions.iter()).any(|it| it.type_ == kind && it.status == status)
     }
 
-    /// Edits the link's spec; `change` is given the consent of this epoch.
-    pub fn edit(&self, change: impl Fn(&mut DatabaseLinkSpec, Option<String>)) -> Result<()> {
+    /// Edits the link's spec; `change` is given a confirmation with the current token.
+    pub fn edit(
+        &self,
+        change: impl Fn(&mut DatabaseLinkSpec, Option<DataLossConfirmation>),
+    ) -> Result<()> {
         self.writer.edit_in("", LINK, |it: &mut DatabaseLink| {
-            change(&mut it.spec, it.status.clone().map(|it| it.consent));
+            change(
+                &mut it.spec,
+                it.status
+                    .as_ref()
+                    .map(|it| DataLossConfirmation::accept(&it.confirmation_token)),
+            );
         })
     }
 
@@ -304,16 +312,17 @@ impl Kit {
         let grant: LinkGrant = serde_json::from_value(json!({
             "metadata": {"name": self.name, "namespace": NAMESPACE},
             "spec": {
+                "databaseName": self.name,
                 "peer": address(self.side().other()), "send": send, "receive": true,
-                "door": {"type": "PodAddress", "addresses": addresses},
+                "endpoint": {"type": "PodAddress", "addresses": addresses},
             },
         }))?;
         Ok(self.world.server.apply(&grant).map(drop)?)
     }
 
     /// What its half says, if it has one.
-    pub fn half(&self) -> Option<LinkHalfStatus> {
-        let half: LinkHalf = self.world.server.get(NAMESPACE, self.name)?;
+    pub fn half(&self) -> Option<LocalDatabaseLinkStatus> {
+        let half: LocalDatabaseLink = self.world.server.get(NAMESPACE, self.name)?;
         Some(half.status.unwrap_or_default())
     }
 

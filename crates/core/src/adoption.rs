@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::Reason;
-use backlot_api::database::{GroupStatus, MemberRecord, Revision, TakenRequest};
+use backlot_api::database::{GroupStatus, MemberRecord, ProcessedRequest, Revision};
 use backlot_api::labels;
 use backlot_standard::config::Apply;
 use backlot_standard::manifest::{Component, Founding, Manifest};
@@ -114,7 +114,7 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
         return Ok(snapshot.database.uid().unwrap_or_default());
     };
     let class = label(secret, labels::CLASS).unwrap_or("unknown");
-    let wanted = &snapshot.database.spec.class;
+    let wanted = &snapshot.database.spec.class_name;
     if class != wanted {
         return Err(refuse(
             Reason::RetainedClassMismatch,
@@ -223,8 +223,8 @@ pub(crate) fn stored_group(
         shard,
         changes: joined.map(|member| comes_up(&member.name)).collect(),
         members,
-        founder: recorded.founder,
-        founded: recorded.founded,
+        bootstrap_member: recorded.founder,
+        bootstrapped: recorded.founded,
         epoch: recorded.epoch,
         lease_milliseconds: recorded.lease_milliseconds,
         revisions: recorded.revisions,
@@ -322,9 +322,13 @@ fn volumes<'a>(
 }
 
 /// The Operations that were executed, from the status or, if that was lost, from the founding record.
-pub(crate) fn requests(snapshot: &Snapshot, wanted: &Wanted) -> Vec<TakenRequest> {
+pub(crate) fn requests(snapshot: &Snapshot, wanted: &Wanted) -> Vec<ProcessedRequest> {
     let adopted = wanted.adopted.as_ref().map(|it| &it.requests);
-    let stored = snapshot.database.status.as_ref().map(|it| &it.requests);
+    let stored = snapshot
+        .database
+        .status
+        .as_ref()
+        .map(|it| &it.processed_requests);
     adopted.or(stored).cloned().unwrap_or_default()
 }
 
@@ -341,7 +345,7 @@ pub(crate) fn record(
     };
     let begun = groups
         .iter()
-        .filter(|group| group.founded || group.founder.is_some());
+        .filter(|group| group.bootstrapped || group.bootstrap_member.is_some());
     let founded: Vec<_> = begun
         .map(|group| recorded_group(before.as_ref(), group, wanted))
         .collect();
@@ -364,7 +368,7 @@ pub(crate) fn record(
     {
         plan.writes.push(Write::Patch {
             target: Target::of(Kind::Secret, secret),
-            patch: json!({"metadata": {"annotations": {labels::FOUNDED: text}}}),
+            patch: json!({"metadata": {"annotations": {labels::BOOTSTRAPPED: text}}}),
         });
     }
 }
@@ -396,8 +400,8 @@ fn recorded_group(
     FoundedGroup {
         component: group.component.clone(),
         shard: group.shard,
-        founder: group.founder.clone(),
-        founded: group.founded,
+        founder: group.bootstrap_member.clone(),
+        founded: group.bootstrapped,
         // A hint for the time when there is none.
         leader: group.leader.clone().or_else(|| known?.leader.clone()),
         epoch: group.epoch,

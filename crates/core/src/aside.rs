@@ -134,7 +134,7 @@ fn transfer_secret(
         );
         return stuck(Reason::SecretMissing, message);
     }
-    if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.since.as_ref())
+    if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.start_time.as_ref())
         && final_archive::applies(&snapshot.database, &wanted.manifest)
         && final_archive::is_pending(snapshot, since.0, plan)
     {
@@ -167,16 +167,16 @@ pub(crate) fn status(
         Phase::TransferStatus(staged) => {
             let staged = staged.status.clone().unwrap_or_default();
             backup.restored = staged.backup.and_then(|it| it.restored);
-            backup.last_verified_restore = None;
-            backup.last_backup = None;
-            backup.last_volume_snapshot = None;
-            backup.recoverable_from = None;
-            backup.recoverable_to = None;
+            backup.last_verification_time = None;
+            backup.last_backup_time = None;
+            backup.last_volume_snapshot_time = None;
+            backup.earliest_restore_time = None;
+            backup.latest_restore_time = None;
             status.conditions.retain(|it| it.type_ != PROTECTED);
             status.cluster_uid = Some(restore.cluster_uid.clone());
             status.groups = staged.groups;
             status.tls = staged.tls;
-            status.restart_ordered = None;
+            status.restart_request_time = None;
             for group in &mut status.groups {
                 group.changes = group.members.iter().map(|it| comes_up(&it.name)).collect();
             }

@@ -1,10 +1,22 @@
-//! Times as people write them: schedules as for cron, in UTC, and durations.
+//! Parses cron schedules and durations. The time zone database is compiled in.
 
+use chrono_tz::Tz;
 use croner::Cron;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
-/// The first time of a schedule after `then`, or why there is none.
-pub(crate) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, String> {
+/// Returns the first occurrence of `schedule` after `then`, in an IANA time zone (default UTC).
+///
+/// A fixed time that daylight saving time skips occurs at the end of the gap. A fixed time that it
+/// repeats occurs only once. Fails if the schedule or the time zone is invalid.
+pub(crate) fn next(
+    schedule: &str,
+    time_zone: Option<&str>,
+    then: Timestamp,
+) -> Result<Timestamp, String> {
+    let name = time_zone.unwrap_or("UTC");
+    let zone = name.parse::<Tz>().map_err(|_| {
+        format!("unknown timeZone `{name}`; use an IANA name such as Europe/Berlin")
+    })?;
     if !schedule.starts_with('@') && schedule.split_whitespace().count() != 5 {
         return Err("five fields are needed".to_owned());
     }
@@ -13,7 +25,7 @@ pub(crate) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, String>
         .map_err(|error| error.to_string())?;
     let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
     let next = cron
-        .find_next_occurrence(&then, false)
+        .find_next_occurrence(&then.with_timezone(&zone), false)
         .map_err(|_| "that time never comes")?;
     Timestamp::from_second(next.timestamp()).map_err(|error| error.to_string())
 }
@@ -29,4 +41,41 @@ pub(crate) fn duration(text: &str, least: &str, most: &str) -> Result<SignedDura
         .ok_or_else(|| {
             format!("`{text}` is no time from {least} to {most}; use e.g. 30m, 4h or 7d")
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nightly(time_zone: Option<&str>, after: &str) -> Result<Timestamp, String> {
+        next("30 2 * * *", time_zone, after.parse().unwrap())
+    }
+
+    #[test]
+    fn schedules_default_to_utc() {
+        let time = nightly(None, "2026-07-01T00:00Z").unwrap();
+        assert_eq!(time.to_string(), "2026-07-01T02:30:00Z");
+    }
+
+    #[test]
+    fn a_nightly_schedule_runs_once_a_day_across_daylight_saving_changes() {
+        for (after, expected) in [
+            ("2026-03-28T00:00Z", "2026-03-28T01:30:00Z"),
+            // 02:30 does not exist on 29 March.
+            ("2026-03-28T01:30Z", "2026-03-29T01:00:00Z"),
+            ("2026-03-29T01:00Z", "2026-03-30T00:30:00Z"),
+            // 02:30 occurs twice on 25 October.
+            ("2026-10-24T00:30Z", "2026-10-25T00:30:00Z"),
+            ("2026-10-25T00:30Z", "2026-10-26T01:30:00Z"),
+        ] {
+            let time = nightly(Some("Europe/Berlin"), after).unwrap();
+            assert_eq!(time.to_string(), expected, "after {after}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_time_zone_is_refused() {
+        let error = nightly(Some("Mars/Olympus"), "2026-07-01T00:00Z").unwrap_err();
+        assert!(error.contains("unknown timeZone `Mars/Olympus`"), "{error}");
+    }
 }

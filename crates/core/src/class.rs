@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use backlot_api::Reason;
-use backlot_api::database_class::{ClassVersion, DatabaseClassStatus, InspectedVersion};
+use backlot_api::database_class::{
+    ClassVersion, DatabaseClassStatus, InspectedVersion, PullSecretRef,
+};
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
 use backlot_standard::changes::{PointOfNoReturn, Resource};
 use backlot_standard::link::Family;
@@ -204,13 +206,13 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     class: Option<&DatabaseClass>,
     find: impl Fn(&str) -> Option<I>,
 ) -> ImageFacts {
-    let wanted = &database.spec.class;
+    let wanted = &database.spec.class_name;
     let refused = |reason, message| ImageFacts::Refused { reason, message };
     let Some(class) = class else {
         return refused(
             Reason::ClassNotFound,
             format!(
-                "spec.class: there is no DatabaseClass {wanted}. List them: kubectl get \
+                "spec.className: there is no DatabaseClass {wanted}. List them: kubectl get \
                  databaseclasses"
             ),
         );
@@ -255,7 +257,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     let pinned = inspected.pinned_image.as_deref().unwrap_or_default();
     match find(pinned) {
         Some(image) => ImageFacts::Usable(Box::new(UsableImage {
-            pull_secrets: class.spec.image_pull_secrets.clone(),
+            pull_secrets: PullSecretRef::names(&class.spec.image_pull_secrets),
             ..usable(&image, pinned, &version.version)
         })),
         None => refused(
@@ -301,7 +303,7 @@ impl Recorded {
     pub fn of(database: &Database, secret: Option<&Secret>) -> Self {
         let status = database.status.as_ref();
         let founding = secret
-            .and_then(|secret| annotation(secret, labels::FOUNDED))
+            .and_then(|secret| annotation(secret, labels::BOOTSTRAPPED))
             .and_then(|text| serde_json::from_str::<FoundingRecord>(text).ok())
             .unwrap_or_default();
         let groups = status.into_iter().flat_map(|status| &status.groups);
@@ -360,7 +362,7 @@ pub fn usable(image: &DatabaseImage, pinned: &str, class_version: &str) -> Usabl
             .iter()
             .filter_map(|verb| Verb::from_name(verb))
             .collect(),
-        pull_secrets: image.spec.image_pull_secrets.clone(),
+        pull_secrets: PullSecretRef::names(&image.spec.image_pull_secrets),
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Ch
         i64::from(manifest.startup.max_seconds)
     };
     let now = snapshot.now.as_second();
-    let since = change.since.as_ref().map(|since| since.0.as_second());
+    let since = change.start_time.as_ref().map(|since| since.0.as_second());
     matches!(
         change.kind,
         ChangeKind::Join | ChangeKind::Restart | ChangeKind::Update
@@ -216,7 +216,7 @@ impl<'a> Group<'a> {
     /// Whether the engine may still be catching up with a member that a change brought: it calls its
     /// cluster degraded, and has not had its time for it. Later that is a state of its own.
     pub(crate) fn is_catching_up(&self, change: &Change) -> bool {
-        let since = change.since.as_ref().map(|since| since.0.as_second());
+        let since = change.start_time.as_ref().map(|since| since.0.as_second());
         let status = self.status(&change.member);
         let came = since.max(status.and_then(|status| status.engine.started_at));
         let now = self.snapshot.now.as_second();
@@ -467,7 +467,7 @@ impl<'a> Group<'a> {
     pub(crate) fn is_changing(&self) -> bool {
         use MemberState::{Joining, Leaving, Left};
         let is_at_work = |member: &MemberRecord| matches!(member.state, Joining | Leaving | Left);
-        self.record.founded
+        self.record.bootstrapped
             && (self.record.members.iter().any(is_at_work) || !self.record.changes.is_empty())
     }
 }

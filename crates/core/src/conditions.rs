@@ -1,8 +1,9 @@
 //! Access to the conditions of every kind, and the conditions that [`crate::health`] manages.
 
-use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_api::{
-    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
+    BackupStore, Database, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseObject,
+    DatabaseOperation, DatabaseRollout,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
@@ -49,16 +50,16 @@ macro_rules! impl_conditions {
 }
 
 impl_conditions!(
-    Account,
-    Backup,
+    DatabaseAccount,
+    DatabaseBackup,
     BackupStore,
     Database,
     DatabaseClass,
     DatabaseLink,
     DatabaseObject,
-    LinkHalf,
-    Operation,
-    Rollout
+    LocalDatabaseLink,
+    DatabaseOperation,
+    DatabaseRollout
 );
 
 /// Whether a condition records a rejected write.

@@ -1,7 +1,6 @@
 //! How an Operation stands, and the conditions that say it.
 
-use backlot_api::Operation;
-use backlot_api::Reason;
+use backlot_api::{DatabaseOperation, DatabaseOperationStatus, Reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// How an act stands.
@@ -13,10 +12,23 @@ pub(crate) enum Course {
 
 use Course::{Complete, Refused, Waits};
 
-pub(crate) fn conditions(
+/// Sets the conditions, and the completion time if the operation has ended.
+pub(crate) fn update_status(
+    status: &mut DatabaseOperationStatus,
+    course: Course,
+    operation: &DatabaseOperation,
+    now: &Time,
+) {
+    if !matches!(course, Waits(..)) {
+        status.completion_time.get_or_insert_with(|| now.clone());
+    }
+    status.conditions = conditions(course, &status.conditions, operation, now);
+}
+
+fn conditions(
     course: Course,
     before: &[Condition],
-    operation: &Operation,
+    operation: &DatabaseOperation,
     now: &Time,
 ) -> Vec<Condition> {
     let (complete, failed, reason, message) = match course {

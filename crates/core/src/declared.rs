@@ -99,7 +99,7 @@ impl Facts<'_> {
             }
             Err(why) => return self.tell(None, Err(refuse(Reason::RejectedByEngine, why))),
         };
-        let what = format!("{} {}", self.object.spec.kind, self.object.engine_name());
+        let what = format!("{} {}", self.object.spec.type_, self.object.engine_name());
         let is_same = output.exists && self.applied().is_some_and(|it| it.id == output.id);
         let drift = drift(&question.values, &output);
         let drifted = |why: String| {
@@ -170,7 +170,7 @@ impl Facts<'_> {
     fn rivals(&self) -> impl Iterator<Item = &&DatabaseObject> {
         let own = self.object;
         self.others.iter().filter(move |it| {
-            (&it.spec.database, &it.spec.kind) == (&own.spec.database, &own.spec.kind)
+            (&it.spec.database_name, &it.spec.type_) == (&own.spec.database_name, &own.spec.type_)
                 && it.metadata.name != own.metadata.name
                 && it.engine_name() == own.engine_name()
         })
@@ -185,11 +185,11 @@ impl Facts<'_> {
     }
 
     fn question(&self) -> Result<Question, Refusal> {
-        let (object, name) = (self.object, &self.object.spec.database);
+        let (object, name) = (self.object, &self.object.spec.database_name);
         let snapshot = self.host().ok_or_else(|| {
             refuse(
                 Reason::DatabaseNotFound,
-                format!("spec.database: there is no Database {name} in this namespace"),
+                format!("spec.databaseName: there is no Database {name} in this namespace"),
             )
         })?;
         let waits = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
@@ -214,7 +214,7 @@ impl Facts<'_> {
             .collect();
         let params = [
             ("act", json!(act)),
-            ("kind", json!(object.spec.kind)),
+            ("kind", json!(object.spec.type_)),
             ("name", json!(object.engine_name())),
             ("config", json!(config)),
             ("id", json!(self.applied().map(|it| &it.id))),
@@ -245,7 +245,7 @@ impl Facts<'_> {
     fn values(&self, manifest: &Manifest) -> Result<BTreeMap<String, String>, Refusal> {
         let (spec, name) = (&self.object.spec, self.object.engine_name());
         let refused = |why: String| refuse(Reason::InvalidObject, format!("spec.{why}"));
-        let Some(kind) = manifest.objects.get(&spec.kind) else {
+        let Some(kind) = manifest.objects.get(&spec.type_) else {
             let kinds = manifest
                 .objects
                 .keys()
@@ -254,8 +254,8 @@ impl Facts<'_> {
                 .join(" and ");
             let kinds = if kinds.is_empty() { "none" } else { &kinds };
             return Err(refused(format!(
-                "kind: there is no `{}`; this image of {} has {kinds}",
-                spec.kind, manifest.engine
+                "type: there is no `{}`; this image of {} has {kinds}",
+                spec.type_, manifest.engine
             )));
         };
         let is_part = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
@@ -316,7 +316,8 @@ impl Facts<'_> {
 /// A member that takes writes.
 fn writer(snapshot: &Snapshot, wanted: &Wanted) -> Option<String> {
     let groups = snapshot.database.status.iter().flat_map(|it| &it.groups);
-    let bound = groups.filter(|it| it.founded && it.component == wanted.manifest.bound_component());
+    let bound =
+        groups.filter(|it| it.bootstrapped && it.component == wanted.manifest.bound_component());
     let mut members = bound.flat_map(|it| &it.members);
     let found = members.find(|member| {
         cluster::member_status(snapshot, member).is_some_and(|it| {

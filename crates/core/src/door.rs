@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use backlot_api::database::ExposureType;
-use backlot_api::link::{Door, DoorType};
+use backlot_api::link::{LinkEndpoint, LinkEndpointType};
 use backlot_standard::layout::DOOR_PORT;
 use ipnet::IpNet;
 
@@ -14,11 +14,11 @@ use crate::{names, pods};
 /// Most addresses that a peer is told.
 pub(crate) const ADDRESSES: usize = 9;
 
-fn exposure_type(door: &Door) -> Option<ExposureType> {
+fn exposure_type(door: &LinkEndpoint) -> Option<ExposureType> {
     match door.kind {
-        DoorType::LoadBalancer => Some(ExposureType::LoadBalancer),
-        DoorType::NodePort => Some(ExposureType::NodePort),
-        DoorType::PodAddress | DoorType::ClusterIP => None,
+        LinkEndpointType::LoadBalancer => Some(ExposureType::LoadBalancer),
+        LinkEndpointType::NodePort => Some(ExposureType::NodePort),
+        LinkEndpointType::PodAddress | LinkEndpointType::ClusterIP => None,
     }
 }
 
@@ -28,33 +28,33 @@ fn port_of(address: &str) -> Option<&str> {
 }
 
 /// Why a grant's door is not opened.
-pub(crate) fn why_not(door: &Door, policy: &ExposurePolicy) -> Option<String> {
+pub(crate) fn why_not(door: &LinkEndpoint, policy: &ExposurePolicy) -> Option<String> {
     let (kind, ranges) = (door.kind, &door.source_ranges);
     if exposure_type(door).is_some_and(|it| !policy.allows(it)) {
         return Some(format!(
-            "spec.door.type: ask for {kind:?} in the chart's exposure.types, with an exposure.domain"
+            "spec.endpoint.type: ask for {kind:?} in the chart's exposure.types, with an exposure.domain"
         ));
     }
     let has_bad_port =
         |it: &&String| port_of(it).is_some_and(|it| it.parse::<NonZeroU16>().is_err());
     if let Some(bad) = door.addresses.iter().find(has_bad_port) {
         return Some(format!(
-            "spec.door.addresses: the port of `{bad}` must be 1 to 65535"
+            "spec.endpoint.addresses: the port of `{bad}` must be 1 to 65535"
         ));
     }
     let why = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
         Some(bad) => format!("`{bad}` is no network like 10.0.0.0/8"),
-        None if (kind == DoorType::LoadBalancer) == ranges.is_empty() => {
+        None if (kind == LinkEndpointType::LoadBalancer) == ranges.is_empty() => {
             "a LoadBalancer needs them, and no other type takes them".to_owned()
         }
         None => return None,
     };
-    Some(format!("spec.door.sourceRanges: {why}"))
+    Some(format!("spec.endpoint.sourceRanges: {why}"))
 }
 
 /// How the door's Service is exposed, if it is.
 pub(crate) fn exposure(
-    door: &Door,
+    door: &LinkEndpoint,
     wanted: &Wanted,
     policy: &ExposurePolicy,
 ) -> Option<WantedExposure> {
@@ -72,11 +72,15 @@ pub(crate) fn exposure(
 }
 
 /// Each as `host:port`; none before Kubernetes has chosen them.
-pub(crate) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Option<Vec<String>> {
+pub(crate) fn addresses(
+    door: &LinkEndpoint,
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+) -> Option<Vec<String>> {
     let (name, operator) = (names::door(&wanted.name), &snapshot.operator);
     let service = named(&snapshot.objects.services, &name)?;
     let port = match door.kind {
-        DoorType::NodePort => service.spec.as_ref()?.ports.as_ref()?.first()?.node_port?,
+        LinkEndpointType::NodePort => service.spec.as_ref()?.ports.as_ref()?.first()?.node_port?,
         _ => DOOR_PORT.into(),
     };
     let bracketed = |host: &str| {
@@ -88,7 +92,7 @@ pub(crate) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Op
     };
     let hosts: Vec<String> = match door.kind {
         _ if !door.addresses.is_empty() => door.addresses.clone(),
-        DoorType::LoadBalancer => {
+        LinkEndpointType::LoadBalancer => {
             let ingress = service
                 .status
                 .as_ref()?
@@ -102,15 +106,15 @@ pub(crate) fn addresses(door: &Door, snapshot: &Snapshot, wanted: &Wanted) -> Op
                 .map(bracketed)
                 .collect()
         }
-        DoorType::NodePort => vec![exposure(door, wanted, &operator.exposure)?.host],
-        DoorType::PodAddress => snapshot
+        LinkEndpointType::NodePort => vec![exposure(door, wanted, &operator.exposure)?.host],
+        LinkEndpointType::PodAddress => snapshot
             .objects
             .pods
             .iter()
             .filter_map(|it| pods::address(it))
             .map(bracketed)
             .collect(),
-        DoorType::ClusterIP => vec![format!(
+        LinkEndpointType::ClusterIP => vec![format!(
             "{name}.{}.svc.{}",
             wanted.namespace, operator.cluster_domain
         )],

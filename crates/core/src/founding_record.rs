@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use backlot_api::Reason;
-use backlot_api::database::{Founder, MemberRecord, Revision, TakenRequest, UpgradeRecord};
+use backlot_api::database::{
+    BootstrapMember, MemberRecord, ProcessedRequest, Revision, UpgradeRecord,
+};
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
 use kube::ResourceExt;
@@ -13,7 +15,7 @@ use crate::reason::{Refusal, refuse};
 use crate::snapshot::{Snapshot, annotation};
 use crate::{names, origin};
 
-/// The founding record on the cluster's Secret (annotation `backlot.dev/founded`). It is there before
+/// The founding record on the cluster's Secret (annotation `backlot.dev/bootstrapped`). It is there before
 /// anybody founds, and follows every change of the membership.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,7 +36,7 @@ pub struct FoundingRecord {
     pub unfinished: bool,
     /// Operations that must not be executed twice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub requests: Vec<TakenRequest>,
+    pub requests: Vec<ProcessedRequest>,
 }
 
 /// A group that is founded, or has a founder.
@@ -47,7 +49,7 @@ pub struct FoundedGroup {
     pub shard: u32,
     /// The only member that may ever found it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<Founder>,
+    pub founder: Option<BootstrapMember>,
     /// Whether it was founded.
     #[serde(default)]
     pub founded: bool,
@@ -92,14 +94,14 @@ impl FoundingRecord {
 /// none.
 pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusal> {
     let secret = snapshot.objects.secret.as_ref();
-    let text = secret.and_then(|secret| annotation(secret, labels::FOUNDED));
+    let text = secret.and_then(|secret| annotation(secret, labels::BOOTSTRAPPED));
     text.map(serde_json::from_str).transpose().map_err(|error| {
         refuse(
             Reason::BootstrapRecordUnreadable,
             format!(
                 "Secret {}: annotation {} cannot be read ({error}). Restore the Secret from a backup",
                 names::cluster_secret(&snapshot.database.name_any()),
-                labels::FOUNDED
+                labels::BOOTSTRAPPED
             ),
         )
     })

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use backlot_api::Reason;
-use backlot_api::database::{ChangePolicy, HeldPlan, Window};
+use backlot_api::database::{ChangePolicy, MaintenanceWindow, PendingPlan};
 use backlot_api::labels;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -27,7 +27,7 @@ pub(crate) fn hash(content: &Value) -> String {
 pub(crate) fn why_held(
     snapshot: &Snapshot,
     policy: &ChangePolicy,
-    plan: &HeldPlan,
+    plan: &PendingPlan,
 ) -> Option<Activity> {
     let database = &snapshot.database;
     let (name, namespace) = (
@@ -64,7 +64,7 @@ pub(crate) fn lacks_backup(
     let last = database
         .status
         .as_ref()
-        .and_then(|it| it.backup.as_ref()?.last_backup.as_ref());
+        .and_then(|it| it.backup.as_ref()?.last_backup_time.as_ref());
     let is_fresh = last
         .zip(duration(age).ok())
         .is_some_and(|(last, age)| snapshot.now.duration_since(last.0) <= age);
@@ -77,17 +77,18 @@ pub(crate) fn lacks_backup(
 /// When the window opens next; `None` while it is open.
 pub(crate) fn closed_until(policy: &ChangePolicy, now: Timestamp) -> Option<Timestamp> {
     // One that cannot be read was never accepted.
-    opens(policy.window.as_ref()?, now)
+    opens(policy.maintenance_window.as_ref()?, now)
         .ok()
         .filter(|opens| *opens > now)
 }
 
 /// The begin of the present window, or else of the next.
-pub(crate) fn opens(window: &Window, now: Timestamp) -> Result<Timestamp, String> {
-    let long = duration(&window.duration).map_err(|why| format!("window.duration: {why}"))?;
+pub(crate) fn opens(window: &MaintenanceWindow, now: Timestamp) -> Result<Timestamp, String> {
+    let long =
+        duration(&window.duration).map_err(|why| format!("maintenanceWindow.duration: {why}"))?;
     let schedule = &window.schedule;
-    calendar::next(schedule, now - long).map_err(|why| {
-        format!("window.schedule: `{schedule}`: {why}. Sundays at two in UTC is \"0 2 * * SUN\"")
+    calendar::next(schedule, window.time_zone.as_deref(), now - long).map_err(|why| {
+        format!("maintenanceWindow.schedule: `{schedule}`: {why}. For example, Sundays at 02:00 is \"0 2 * * SUN\"")
     })
 }
 
@@ -97,7 +98,10 @@ fn duration(text: &str) -> Result<SignedDuration, String> {
 
 /// What is wrong with a policy.
 pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
-    let window = policy.window.as_ref().and_then(|it| opens(it, now).err());
+    let window = policy
+        .maintenance_window
+        .as_ref()
+        .and_then(|it| opens(it, now).err());
     let age = policy
         .backup_max_age
         .as_ref()

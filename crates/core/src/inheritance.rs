@@ -70,7 +70,7 @@ impl<'a> Patches<'a> {
             let mut revisions = group.revisions.iter();
             if let Some(revision) = revisions.find(|it| it.number == pods::revision(pod)) {
                 let own = &self.wanted.inherited_metadata;
-                let metadata = operator.platform.pod_metadata(own, &revision.placement);
+                let metadata = operator.platform.pod_metadata(own, &revision.pod_metadata);
                 self.add(Kind::Pod, pod, metadata);
             }
         }

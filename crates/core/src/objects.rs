@@ -37,7 +37,7 @@ pub(crate) fn cluster_secret(
     let objects = &snapshot.objects;
     let is_founded = next
         .iter()
-        .any(|group| group.founded || group.founder.is_some());
+        .any(|group| group.bootstrapped || group.bootstrap_member.is_some());
     if objects.secret.is_none() && is_founded {
         let name = names::cluster_secret(&wanted.name);
         let remembered = objects.deleted_secret.as_ref();
@@ -244,8 +244,9 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             };
             let mut claim = build::claim(group.wanted, &component, member, shard, &volume, &name);
             let database = &group.snapshot.database;
-            let is_to_found =
-                !next.founded && next.founder.is_none() && next.members.first() == Some(member);
+            let is_to_found = !next.bootstrapped
+                && next.bootstrap_member.is_none()
+                && next.members.first() == Some(member);
             if is_to_found && origin::volume_snapshot(database).is_some() {
                 let told = database.status.as_ref().and_then(|it| it.backup.as_ref());
                 // Not before it was found fit: a claim cannot be changed.

@@ -50,14 +50,14 @@ pub(crate) fn has_failed(database: &Database) -> bool {
 /// Whether the data that the cluster begins with is still on its way into the engine, which may listen already.
 pub(crate) fn is_loading(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
-    of(database).is_some() && !groups.any(|group| group.founded)
+    of(database).is_some() && !groups.any(|group| group.bootstrapped)
 }
 
 /// What the cluster begins with, until that is all there and checked. A damaged copy is of some use, unless it has a
 /// mask, which may have missed what is damaged.
 pub(crate) fn unfinished(database: &Database) -> Option<&RestoreFrom> {
     let is_done = |from: &RestoreFrom, told: &Condition| {
-        told.status == "True" || is_over(told) && from.mask_image.is_none()
+        told.status == "True" || is_over(told) && from.mask_name.is_none()
     };
     of(database).filter(|from| !told(database).is_some_and(|told| is_done(from, told)))
 }
@@ -74,8 +74,7 @@ pub fn told(database: &Database) -> Option<&Condition> {
 
 /// Whether work on a founded cluster is left before clients may come: a mask, or the load of a cluster that runs.
 pub(crate) fn goes_on(database: &Database, manifest: &Manifest) -> bool {
-    unfinished(database)
-        .is_some_and(|from| from.mask_image.is_some() || manifest.restores_running())
+    unfinished(database).is_some_and(|from| from.mask_name.is_some() || manifest.restores_running())
 }
 
 /// Whether clients get neither a route nor a binding.
@@ -85,7 +84,7 @@ pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
 
 /// The VolumeSnapshot from which the founder's volume is to be made, until that is done with.
 pub fn volume_snapshot(database: &Database) -> Option<&str> {
-    unfinished(database)?.volume_snapshot.as_deref()
+    unfinished(database)?.volume_snapshot_name.as_deref()
 }
 
 /// Whether a claim is made from that very snapshot, and its cluster is not founded yet. Others, such as those that a
@@ -108,7 +107,7 @@ pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
         Some(told) => stuck(Reason::RestoreFailed, told.message.clone()),
         None => working(
             Reason::Restoring,
-            format!("{founder} is given a backup of {}", from.database),
+            format!("{founder} is given a backup of {}", from.database_name),
         ),
     })
 }
@@ -126,7 +125,7 @@ pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
     };
     let settings = database.spec.backup.as_ref().or_else(inherited);
     // The log of a mask has what it removes.
-    let is_unmasked = unfinished(database).is_some_and(|from| from.mask_image.is_some());
+    let is_unmasked = unfinished(database).is_some_and(|from| from.mask_name.is_some());
     settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))
 }
 

@@ -1,7 +1,7 @@
 //! The acts of one reconcile, as data: what is recorded, written, told and asked.
 
 use backlot_api::Reason;
-use backlot_api::database::{GroupStatus, HeldPlan, RotationStatus, TlsStatus};
+use backlot_api::database::{GroupStatus, PendingPlan, RotationStatus, TlsStatus};
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
 use jiff::Timestamp;
@@ -22,7 +22,7 @@ pub struct Plan {
     /// What is going on, for status: the first is what people see.
     pub activities: Vec<Activity>,
     /// What waits for a person, for status.
-    pub held: Option<HeldPlan>,
+    pub held: Option<PendingPlan>,
     /// How far members are with TLS, for status; absent when that was not looked at.
     pub tls: Option<TlsStatus>,
     /// How far `spec.rotation` is, for status.

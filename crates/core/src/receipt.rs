@@ -1,4 +1,4 @@
-//! Receipts of Operations and Backups. Tools that restore a namespace drop the status and assign new UIDs, but keep
+//! Receipts of Operations and DatabaseBackups. Tools that restore a namespace drop the status and assign new UIDs, but keep
 //! annotations. An annotation therefore records that an object was started, and how it ended.
 //!
 //! Invariant: an object with the receipt of another UID under its own name is never executed.
@@ -69,14 +69,15 @@ where
     if let Some(fields) = status.as_object_mut()
         && Some(receipt.namespace) != object.namespace()
     {
-        // The data of a Backup stays with the original namespace, and does not protect the copy.
+        // The data of a DatabaseBackup stays with the original namespace, and does not protect the copy.
         fields.remove("clusterUid");
     }
     let message = "it was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });
-    let mut restored = with(status).or_else(|| with(json!({"conditions": interrupted})))?;
+    let failed = json!({"conditions": interrupted, "completionTime": Time(now)});
+    let mut restored = with(status).or_else(|| with(failed))?;
     for condition in restored.status_fields().0 {
         condition.observed_generation = object.meta().generation;
     }

@@ -86,7 +86,7 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     let has_keys = unreadable.is_none() && tls::advance(snapshot, wanted, &next, &mut encryption);
     plan.activities.extend(unreadable);
     // Members that have joined start by the view on their volumes.
-    let is_founded = next.iter().any(|group| group.founded);
+    let is_founded = next.iter().any(|group| group.bootstrapped);
     if snapshot.objects.secret.is_some() && (has_keys || is_founded) {
         // Pods mount the Secret; they follow when it exists.
         for (group, next) in groups.iter().zip(&next) {
@@ -139,7 +139,7 @@ fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut pla
         .iter_mut()
         .filter_map(|group| group.upgrade.as_mut())
     {
-        upgrade.passed = change::has_passed(snapshot, upgrade);
+        upgrade.point_of_no_return_passed = change::has_passed(snapshot, upgrade);
     }
     keep_finalizer(snapshot, wanted, &mut plan);
     plan

@@ -24,10 +24,10 @@ pub(crate) fn want(
     let present = revisions.find(|known| known.number == group.revision);
     let before = present.map_or(0, |present| present.volume_bytes);
     // A status that was lost takes no restart back.
-    let followed = group.revisions.iter().map(|it| &it.restart_ordered);
+    let followed = group.revisions.iter().map(|it| &it.restart_request_time);
     let new = Revision {
         volume_bytes: volume_bytes.max(before),
-        restart_ordered: followed
+        restart_request_time: followed
             .chain([&wanted.restart_ordered])
             .max()
             .cloned()
@@ -60,8 +60,9 @@ pub(crate) fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
         cpu_millis: component.cpu_millis,
         cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
-        restart_ordered: wanted.restart_ordered.clone(),
+        restart_request_time: wanted.restart_ordered.clone(),
         placement: wanted.placement.clone(),
+        pod_metadata: wanted.pod_metadata.clone(),
     }
 }
 
@@ -116,8 +117,9 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         cpu_millis: _,
         cpu_request_millis: _,
         volume_bytes: _,
-        restart_ordered: _,
+        restart_request_time: _,
         placement: _,
+        pod_metadata: _,
     } = from;
     let mut changes = vec![];
     if from.image != to.image {
@@ -140,15 +142,21 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
             show_cpu(from.cpu_request_millis),
             show_cpu(to.cpu_request_millis),
         );
-        changes.push(format!("cpuRequest {from} → {to}"));
+        changes.push(format!("cpu request {from} → {to}"));
     }
     if from.volume_bytes != to.volume_bytes {
         changes.push(format!("volumes of {}", show_bytes(to.volume_bytes)));
     }
-    if from.restart_ordered != to.restart_ordered {
+    if from.restart_request_time != to.restart_request_time {
         changes.push("a restart that was ordered".to_owned());
     }
     changes.extend(placement_differences(&from.placement, &to.placement));
+    if from.pod_metadata.labels != to.pod_metadata.labels {
+        changes.push("other labels".to_owned());
+    }
+    if from.pod_metadata.annotations != to.pod_metadata.annotations {
+        changes.push("other annotations".to_owned());
+    }
     changes
 }
 
@@ -168,8 +176,6 @@ fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
         zone_label: _,
         priority_class_name,
         scheduler_name,
-        pod_labels,
-        pod_annotations,
     } = from;
     let placement = [
         (*node_selector != to.node_selector, "another node selector"),
@@ -180,8 +186,6 @@ fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
             "another priority",
         ),
         (*scheduler_name != to.scheduler_name, "another scheduler"),
-        (*pod_labels != to.pod_labels, "other labels"),
-        (*pod_annotations != to.pod_annotations, "other annotations"),
     ];
     let differing = placement.iter().filter(|(differs, _)| *differs);
     differing.map(|(_, what)| (*what).to_owned()).collect()

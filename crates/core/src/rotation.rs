@@ -20,18 +20,18 @@ impl Schedule {
     /// Reads it, or says which of its fields is wrong.
     pub(crate) fn read(rotation: &Rotation) -> Result<Self, String> {
         let every = rotation
-            .every
+            .interval
             .as_ref()
             .map(|it| calendar::duration(it, "1m", "1825d"));
         let every = every
             .transpose()
-            .map_err(|why| format!("rotation.every: {why}"))?;
+            .map_err(|why| format!("rotation.interval: {why}"))?;
         let typed = rotation.overlap.as_deref().unwrap_or("24h");
         let overlap = calendar::duration(typed, "0s", "366d")
             .map_err(|why| format!("rotation.overlap: {why}"))?;
         if every.is_some_and(|every| every <= overlap) {
             return Err(format!(
-                "rotation.every: must be longer than rotation.overlap, which is {typed}"
+                "rotation.interval: must be longer than rotation.overlap, which is {typed}"
             ));
         }
         let request_id = rotation.request_id.clone();

@@ -48,7 +48,7 @@ pub fn is_pair(staging: &Database, owner: &Database) -> bool {
 pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
     let owner = &*snapshot.objects.counterpart.as_ref()?.database;
     let from = snapshot.database.spec.restore_from.as_ref()?;
-    (is_pair(&snapshot.database, owner) && from.mask_image.is_none()).then_some(owner)
+    (is_pair(&snapshot.database, owner) && from.mask_name.is_none()).then_some(owner)
 }
 
 /// The staging Database of the snapshot's Database.
@@ -96,7 +96,7 @@ pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
 pub(crate) fn is_set_aside<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
     let objects = &snapshot.objects;
     let secret = objects.secret.as_ref().or(objects.deleted_secret.as_ref());
-    let all = secret.and_then(|secret| annotation(secret, labels::SET_ASIDE));
+    let all = secret.and_then(|secret| annotation(secret, labels::SUPERSEDED));
     let own = label(object, labels::CLUSTER_UID);
     all.is_some_and(|all| all.split(',').any(|uid| Some(uid) == own))
 }

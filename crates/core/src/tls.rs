@@ -35,7 +35,10 @@ pub(crate) fn goal(mode: TlsMode) -> Stage {
 /// Whether every member has confirmed the mode; those of a new cluster begin with it.
 pub(crate) fn is_in_force(snapshot: &Snapshot, tls: &WantedTls) -> bool {
     let status = snapshot.database.status.as_ref();
-    let is_founded = status.iter().flat_map(|it| &it.groups).any(|it| it.founded);
+    let is_founded = status
+        .iter()
+        .flat_map(|it| &it.groups)
+        .any(|it| it.bootstrapped);
     let is_applied = status
         .and_then(|it| it.tls.as_ref())
         .is_some_and(|it| it.applied);
@@ -96,7 +99,7 @@ pub(crate) fn advance(
     };
     let late = lacks(&|it| it.stage == tls.stage);
     let is_confirmed = late.is_none() && !reports.is_empty();
-    let is_founded = groups.iter().any(|group| group.founded);
+    let is_founded = groups.iter().any(|group| group.bootstrapped);
     let stage = match &keyring {
         _ if !is_founded => goal(tls.mode),
         // An update to the first image with TLS can be taken back until it is over.
@@ -262,7 +265,7 @@ fn keep_keys(
             .status
             .iter()
             .flat_map(|it| &it.groups)
-            .any(|it| it.founded);
+            .any(|it| it.bootstrapped);
     if keyring.is_none() && had_keys {
         let message =
             "the keys for TLS were lost, and are made anew: clients must read their binding again"

@@ -37,6 +37,7 @@ pub fn view(
         cluster_name: wanted.cluster_name.clone(),
         namespace: Some(wanted.namespace.clone()),
         hang_timeout_seconds: wanted.failover.hang_timeout_seconds,
+        auto_grow_percent: wanted.growth.map(|growth| growth.threshold),
         engine_name: wanted.engine_name.clone(),
         tls: keyring.as_ref().map(|it| it.view(stage)),
         accounts: ledger.accounts(),
@@ -95,7 +96,7 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
             // A new volume is known by its agent's report before it is recorded; nobody needs to know
             // of it before its member is admitted.
             let is_admitted = record.state != MemberState::New;
-            let mut founder = group.founder.iter();
+            let mut founder = group.bootstrap_member.iter();
             let founder = founder.find(|founder| founder.member == record.name);
             let zone = record
                 .zone
@@ -156,8 +157,11 @@ fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {
     GroupView {
         component: group.component.clone(),
         shard: group.shard,
-        founder: group.founder.as_ref().map(|founder| founder.member.clone()),
-        founded: group.founded,
+        founder: group
+            .bootstrap_member
+            .as_ref()
+            .map(|founder| founder.member.clone()),
+        founded: group.bootstrapped,
         leader: group.leader.clone(),
         lease_milliseconds: group
             .lease_milliseconds

@@ -222,10 +222,11 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
         let volumes = status.nearly_full.iter();
         volumes.map(|(volume, percent)| (*percent, volume, &status.member))
     });
-    let mut volumes: Vec<_> = volumes.collect();
+    // Lower marks only trigger automatic growth.
+    let mut volumes: Vec<_> = volumes.filter(|(percent, ..)| *percent >= 80).collect();
     volumes.sort_by_key(|(percent, ..)| Reverse(*percent));
     let field = if snapshot.database.spec.storage.auto_grow.is_some() {
-        "autoGrow.max if it is reached"
+        "autoGrow.maxSize if it is reached"
     } else {
         "size"
     };

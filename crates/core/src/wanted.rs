@@ -7,7 +7,7 @@ use backlot_api::database::{
     AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Failover, IssuerRef, Placement, TlsMode,
 };
 use backlot_api::database_quota::Footprint;
-use backlot_api::metadata::InheritedMetadata;
+use backlot_api::metadata::{InheritedMetadata, Metadata};
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Manifest, Port};
 use backlot_standard::tls::Stage;
 use backlot_standard::verb::Verb;
@@ -59,6 +59,8 @@ pub struct Wanted {
     pub exposure: Option<WantedExposure>,
     /// Placement.
     pub placement: Placement,
+    /// Labels and annotations for member pods.
+    pub pod_metadata: Metadata,
     /// Labels and annotations for its objects.
     pub inherited_metadata: InheritedMetadata,
     /// StorageClass.

@@ -9,9 +9,9 @@
   says:
     - 'InvalidMemberCount: spec.members: 9 refused: acme-quorum has 1 to 7 members. Use a number in that range'
 - shape: quorum
-  edit: {components: {data: {members: 2}}}
+  edit: {components: [{name: data, members: 2}]}
   says:
-    - 'InvalidMemberCount: spec.components.data.members: 2 refused: acme-quorum keeps a quorum with odd numbers; 2 members tolerate no more failures than 1. Use 1 or 3'
+    - 'InvalidMemberCount: spec.components[data].members: 2 refused: acme-quorum keeps a quorum with odd numbers; 2 members tolerate no more failures than 1. Use 1 or 3'
 - shape: agent
   ready: {members: 3}
   edit: {config: {max-conections: 7}}
@@ -39,9 +39,9 @@
   says:
     - 'InvalidSetting: spec.config.page-size: `huge` is not one of small, large'
 - shape: agent
-  edit: {components: {data: {config: {live-limit: 0}}}}
+  edit: {components: [{name: data, config: {live-limit: 0}}]}
   says:
-    - 'InvalidSetting: spec.components.data.config.live-limit: `0` is below the minimum 1'
+    - 'InvalidSetting: spec.components[data].config.live-limit: `0` is below the minimum 1'
 - shape: agent
   ready: {members: 3}
   edit: {config: {page-size: "large"}}
@@ -73,28 +73,36 @@
   says:
     - 'InvalidQuantity: spec.storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
 - shape: agent
-  edit: {resources: {cpu: 1m}}
+  edit: {resources: {requests: {memory: 1Gi}, limits: {memory: 2Gi}}}
   says:
-    - 'InvalidQuantity: spec.resources.cpu: `1m` is too little for an engine; use at least 50m, e.g. 500m'
+    - 'InvalidQuantity: spec.resources.requests.memory: `1Gi` differs from limits.memory `2Gi`. Memory cannot be overcommitted. Set only one of the two, or make them equal'
 - shape: agent
-  edit: {resources: {cpu: "two", memory: "much"}}
+  edit: {components: [{name: data, storage: {size: 0}}]}
   says:
-    - 'InvalidQuantity: spec.resources.memory: `much` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
-    - 'InvalidQuantity: spec.resources.cpu: `two` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.components[data].storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
+- shape: agent
+  edit: {resources: {limits: {cpu: 1m}}}
+  says:
+    - 'InvalidQuantity: spec.resources.limits.cpu: `1m` is too little for an engine; use at least 50m, e.g. 500m'
+- shape: agent
+  edit: {resources: {limits: {cpu: "two", memory: "much"}}}
+  says:
+    - 'InvalidQuantity: spec.resources.limits.memory: `much` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.limits.cpu: `two` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   ready: {members: 3}
-  edit: {resources: {memory: "32Mi"}}
+  edit: {resources: {limits: {memory: "32Mi"}}}
   says:
-    - 'MemoryTooSmall: spec.resources.memory: 32Mi refused: acme-agent needs at least 64Mi per member of data'
+    - 'MemoryTooSmall: spec.resources.limits.memory: 32Mi refused: acme-agent needs at least 64Mi per member of data'
 - shape: agent
-  edit: {components: {data: {resources: {memory: 7}}}}
+  edit: {components: [{name: data, resources: {limits: {memory: 7}}}]}
   says:
-    - 'MemoryTooSmall: spec.components.data.resources.memory: 7 refused: acme-agent needs at least 64Mi per member of data'
+    - 'MemoryTooSmall: spec.components[data].resources.limits.memory: 7 refused: acme-agent needs at least 64Mi per member of data'
 - shape: agent
   ready: {members: 3}
-  edit: {components: {dta: {members: 2}}}
+  edit: {components: [{name: dta, members: 2}]}
   says:
-    - 'ComponentNotFound: spec.components.dta: acme-agent has no such component; it has data'
+    - 'ComponentNotFound: spec.components[dta]: acme-agent has no such component; it has data'
 - shape: agent
   ready: {members: 3}
   edit: {placement: {tolerations: [{key: databases, operator: Exists}, {key: node-role.kubernetes.io/control-plane, operator: Exists}]}}

@@ -158,10 +158,10 @@ async fn create_databases(plane: &ControlPlane, namespace: &str, count: usize) -
         let database = json!({
             "metadata": {"name": name(number)},
             "spec": {
-                "class": "fake",
+                "className": "fake",
                 "members": MEMBERS,
-                "resources": {"memory": "128Mi"},
-                "storage": {"size": "1Gi", "className": volumes::CLASS},
+                "resources": {"limits": {"memory": "128Mi"}},
+                "storage": {"size": "1Gi", "storageClassName": volumes::CLASS},
                 "config": {"greeting": "hello"},
             },
         });

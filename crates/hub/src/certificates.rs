@@ -23,7 +23,7 @@ use tokio::sync::watch::{Receiver, channel};
 use crate::https::Tls;
 
 const SECRET: &str = "backlot-hub-tls";
-const API_SERVICE: &str = "v1alpha1.fleet.backlot.dev";
+const API_SERVICE: &str = "v1beta1.fleet.backlot.dev";
 
 /// TLS for the two kinds of ports.
 pub(crate) struct Ports {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backlot_api::fleet::Address;
 use backlot_api::labels::UNLINK;
-use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_core::health;
 use backlot_core::link::hub::step;
 use backlot_core::snapshot::Observed;
@@ -87,7 +87,8 @@ impl Links {
             .filter(|it| it.resource_version().is_none())
         {
             if let Err(failure) = self.write(&link, new, true).await {
-                written.merge(failure.write_outcome("LinkHalf", link.spec.at(new.spec.side)));
+                written
+                    .merge(failure.write_outcome("LocalDatabaseLink", link.spec.at(new.spec.side)));
                 halves[new.spec.side.index()] = Observed::Unknown(failure.message);
                 next = step(&link, &halves, view::now());
             }
@@ -113,7 +114,7 @@ impl Links {
         let outcomes = join_all(next.halves.iter().map(|it| self.write(&link, it, false))).await;
         for (half, outcome) in next.halves.iter().zip(outcomes) {
             let Err(failure) = outcome else { continue };
-            written.merge(failure.write_outcome("LinkHalf", link.spec.at(half.spec.side)));
+            written.merge(failure.write_outcome("LocalDatabaseLink", link.spec.at(half.spec.side)));
             if failure.code != StatusCode::CONFLICT {
                 tracing::warn!(
                     link = key.name,
@@ -125,14 +126,14 @@ impl Links {
         Ok(Some(next.pause))
     }
 
-    fn halves(&self, at: &Address) -> Result<Api<LinkHalf>, Failure> {
+    fn halves(&self, at: &Address) -> Result<Api<LocalDatabaseLink>, Failure> {
         Ok(Api::namespaced(
             self.hub.view.client(&at.site)?,
             &at.namespace,
         ))
     }
 
-    async fn read(&self, link: &DatabaseLink, at: &Address) -> Observed<LinkHalf> {
+    async fn read(&self, link: &DatabaseLink, at: &Address) -> Observed<LocalDatabaseLink> {
         // Nothing was changed for a link that never began, so it need not wait for a site that was mistyped.
         let has_begun = link
             .status
@@ -155,9 +156,9 @@ impl Links {
     async fn write(
         &self,
         link: &DatabaseLink,
-        half: &LinkHalf,
+        half: &LocalDatabaseLink,
         dry_run: bool,
-    ) -> Result<LinkHalf, Failure> {
+    ) -> Result<LocalDatabaseLink, Failure> {
         let at = link.spec.at(half.spec.side);
         let (api, params) = (
             self.halves(at)?,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backlot_api::Rollout;
+use backlot_api::DatabaseRollout;
 use backlot_api::link::DatabaseLink;
 use kube::ResourceExt as _;
 use prometheus_client::encoding::text::encode;
@@ -26,7 +26,7 @@ impl Metrics {
     pub fn text(
         &self,
         view: &View,
-        rollouts: &[Arc<Rollout>],
+        rollouts: &[Arc<DatabaseRollout>],
         links: &[Arc<DatabaseLink>],
     ) -> String {
         let [sites, databases, halted]: [Family<Labels, Gauge>; 3] = Default::default();
@@ -53,7 +53,11 @@ impl Metrics {
         let mut registry = Registry::with_prefix("backlot_hub");
         registry.register("site_connected", "Whether a site answers", sites);
         registry.register("databases", "Databases by site and health", databases);
-        registry.register("rollout_halted", "Whether a Rollout needs a person", halted);
+        registry.register(
+            "rollout_halted",
+            "Whether a DatabaseRollout needs a person",
+            halted,
+        );
         registry.register("site_requests", "Requests to sites", self.requests.clone());
         register_links(&mut registry, links);
         let mut text = String::new();

@@ -1,14 +1,14 @@
-//! The controller of Rollouts: view → step → dry runs → status → edits.
+//! The controller of DatabaseRollouts: view → step → dry runs → status → edits.
 //!
-//! Invariant: no spec is edited before the API server has shown this very state of the Rollout, with that turn in its status.
+//! Invariant: no spec is edited before the API server has shown this very state of the DatabaseRollout, with that turn in its status.
 //! So a hub that is cut off, or a second one, does nothing that was not decided.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::fleet::Address;
-use backlot_api::rollout::{RolloutSpec, Target};
-use backlot_api::{Database, DatabaseClass, Rollout};
+use backlot_api::rollout::{DatabaseRolloutSpec, Target};
+use backlot_api::{Database, DatabaseClass, DatabaseRollout};
 use backlot_core::fleet::rollout::{self, DryRun, Edit, Step, Values};
 use backlot_core::health;
 use backlot_kubeio::cache::{Cache, Key};
@@ -27,15 +27,15 @@ use crate::failure::{Failure, in_time};
 
 const WORKERS: usize = 4;
 const DRY_RUNS_AT_ONCE: usize = 16;
-/// After a write of its status a Rollout rests so long for each target, which bounds the bytes that it writes in a second.
+/// After a write of its status a DatabaseRollout rests so long for each target, which bounds the bytes that it writes in a second.
 const REST_PER_TARGET: Duration = Duration::from_millis(10);
 /// Pause between two looks at the view, which cost no request.
 const LOOK: Duration = Duration::from_secs(2);
 /// Time for a site's answers about one Database; and after which no more dry runs are begun in one reconcile.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Carries out Rollouts from now on; answers their cache.
-pub fn start(hub: &Arc<Hub>) -> Arc<Cache<Rollout>> {
+/// Carries out DatabaseRollouts from now on; answers their cache.
+pub fn start(hub: &Arc<Hub>) -> Arc<Cache<DatabaseRollout>> {
     controllers::start(&hub.client, WORKERS, |cache| Rollouts {
         hub: Arc::clone(hub),
         cache,
@@ -44,7 +44,7 @@ pub fn start(hub: &Arc<Hub>) -> Arc<Cache<Rollout>> {
 
 struct Rollouts {
     hub: Arc<Hub>,
-    cache: Arc<Cache<Rollout>>,
+    cache: Arc<Cache<DatabaseRollout>>,
 }
 
 impl Controller for Rollouts {
@@ -81,7 +81,7 @@ impl Rollouts {
         };
         if stored.status.as_ref() != Some(&status) || !edits.is_empty() {
             pause += REST_PER_TARGET * u32::try_from(status.targets.len()).unwrap_or(0);
-            let mut decided = Rollout::clone(&stored);
+            let mut decided = DatabaseRollout::clone(&stored);
             decided.status = Some(status);
             health::update(&mut decided, crate::view::now());
             let api = Api::all(self.hub.client.clone());
@@ -107,7 +107,7 @@ impl Rollouts {
     }
 }
 
-async fn decide(hub: &Hub, rollout: &Rollout) -> Step {
+async fn decide(hub: &Hub, rollout: &DatabaseRollout) -> Step {
     let began = Instant::now();
     let mut fleet = hub.view.fleet();
     loop {
@@ -128,7 +128,7 @@ async fn decide(hub: &Hub, rollout: &Rollout) -> Step {
     }
 }
 
-async fn ask(hub: &Hub, spec: &RolloutSpec, target: Target) -> (Address, DryRun) {
+async fn ask(hub: &Hub, spec: &DatabaseRolloutSpec, target: Target) -> (Address, DryRun) {
     let address = target.address.clone();
     let answer = in_time(PATIENCE, dry_run(hub, spec, target))
         .await
@@ -139,7 +139,11 @@ async fn ask(hub: &Hub, spec: &RolloutSpec, target: Target) -> (Address, DryRun)
     (address, answer)
 }
 
-async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<DryRun, Failure> {
+async fn dry_run(
+    hub: &Hub,
+    spec: &DatabaseRolloutSpec,
+    mut target: Target,
+) -> Result<DryRun, Failure> {
     let Address {
         site,
         namespace,
@@ -149,7 +153,7 @@ async fn dry_run(hub: &Hub, spec: &RolloutSpec, mut target: Target) -> Result<Dr
     target.version = target.version.or_else(|| spec.change.version.clone());
     if let (None, Some(image)) = (&target.version, &spec.change.image) {
         let class = Api::<DatabaseClass>::all(client.clone())
-            .get(&spec.selector.class)
+            .get(&spec.selector.class_name)
             .await?;
         target.version = rollout::version_with(&class, image);
         if target.version.is_none() {

@@ -48,7 +48,7 @@ fn main() -> Result<()> {
         "id": "", "name": "bench", "isScheduled": false, "clusterUid": "", "engine": "", "version": "", "method": "",
         "sha256": draft.parts[0].sha256,
         "taken": {
-            "member": "", "started": now, "finished": now, "consistency": "exact",
+            "member": "", "startTime": now, "completionTime": now, "consistency": "Exact",
             "bytes": draft.bytes, "storedBytes": draft.stored_bytes,
         },
     });

@@ -90,7 +90,7 @@ impl Audit {
         } else {
             first_gap(&newest, &marks, &segments).map(|gap| {
                 (
-                    gap.reachable.unwrap_or(newest.taken.finished.0),
+                    gap.reachable.unwrap_or(newest.taken.completion_time.0),
                     gap.describe(&newest.name),
                 )
             })
@@ -98,13 +98,13 @@ impl Audit {
         let (reachable, message) = end.unzip();
         Ok(ArchiveReport {
             checked_at,
-            newest_backup: Some(newest.taken.finished.0.as_second()),
+            newest_backup: Some(newest.taken.completion_time.0.as_second()),
             log_bytes: restored_bytes(segments.values()) / SIZE_STEP * SIZE_STEP,
             recoverable_from: self.recoverable_from,
             problem: message
                 .or(self.newest_damage.clone())
                 .map(|message| ArchiveProblem {
-                    backup_finished: newest.taken.finished.0.as_second(),
+                    backup_finished: newest.taken.completion_time.0.as_second(),
                     recoverable_to: reachable.map(Timestamp::as_second),
                     message,
                 }),
@@ -133,7 +133,7 @@ impl Audit {
             list_after(&Log::after(site, &oldest.record)?, &oldest.record)?;
         segments.retain(|_, object| !self.corrupt.contains(object));
         // A later gap limits the end of the recoverable range, not its start.
-        let finished = |backup: &Snapshot| backup.record.taken.finished.0.as_second();
+        let finished = |backup: &Snapshot| backup.record.taken.completion_time.0.as_second();
         marks.truncate(marks.partition_point(|mark| mark.time < finished(newest)) + 1);
         self.recoverable_from = Some(finished(newest));
         for backup in &backups {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_api::job::{Order, Outcome};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
 use backlot_standard::segment_names::SegmentNames;
@@ -144,11 +144,11 @@ fn write(
             ..names
         }),
         log_generation: log.generation,
-        taken: Taken {
+        taken: BackupResult {
             snapshot: String::new(),
             member: name,
-            started: started.into(),
-            finished: finished.into(),
+            start_time: started.into(),
+            completion_time: finished.into(),
             bytes: draft.bytes,
             stored_bytes: draft.stored_bytes,
             consistency: order.method.consistency,

@@ -46,7 +46,7 @@ pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, St
     let (marks, segments) = list_after(log, backup)?;
     let reachable = first_gap(backup, &marks, &segments)
         .map_or(marks.last().map(Mark::timestamp), |gap| gap.reachable)
-        .unwrap_or(backup.taken.finished.0);
+        .unwrap_or(backup.taken.completion_time.0);
     let message = format!(
         "the history of the database has forked, for example in a forced recovery. Backup {} can be restored up \
          to {reachable}; a later state needs a backup that was taken after the fork",
@@ -61,14 +61,15 @@ pub(crate) fn list_after(log: &Log, backup: &Record) -> Result<(Vec<Mark>, Segme
         return Ok((vec![], Segments::new()));
     };
     // Marks first: the archiver writes a mark after its segments.
-    let marks = log.marks(backup.taken.finished.0.as_second())?;
+    let marks = log.marks(backup.taken.completion_time.0.as_second())?;
     Ok((marks, log.segments(first)?))
 }
 
 /// Returns the first gap between a backup and the last of `marks`.
 pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) -> Option<Gap> {
     let first = backup.taken.log_from.as_ref()?;
-    let marks = &marks[marks.partition_point(|it| it.timestamp() < backup.taken.finished.0)..];
+    let marks =
+        &marks[marks.partition_point(|it| it.timestamp() < backup.taken.completion_time.0)..];
     let last = &marks.last()?.segment;
     let mut marked = marks.iter().map(|mark| &mark.segment);
     let absent = marked.find(|name| (first..=last).contains(name) && !segments.contains_key(*name));

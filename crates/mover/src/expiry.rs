@@ -33,7 +33,7 @@ pub(crate) fn maintain(
     ensure!(
         !has_foreign_backups(site, repository, order)?,
         "some belong to an earlier namespace with the same name, and retain all log since. An administrator adds \
-         the namespace as both `from` and `to` to spec.copies of the BackupStore"
+         the namespace as both `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore"
     );
     Ok(())
 }
@@ -144,7 +144,7 @@ fn expired<'a>(
     };
     let age = |it: &Snapshot| {
         (
-            it.record.taken.finished.0,
+            it.record.taken.completion_time.0,
             it.record.is_scheduled && !is_first(it),
         )
     };
@@ -157,7 +157,7 @@ fn expired<'a>(
         0 => all.len(),
         _ => all
             .iter()
-            .rposition(|it| it.record.taken.finished.0.as_second() <= period_start)
+            .rposition(|it| it.record.taken.completion_time.0.as_second() <= period_start)
             .unwrap_or(0),
     };
     let old = all[..deletable]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use backlot_api::backup_store::{PASSWORD, Place};
+use backlot_api::backup_store::{PASSWORD, StoreLocation};
 use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_mover::member::Agent;
 use backlot_mover::store::{Quota, Store, credential};
@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 
 struct Pod {
     runtime: Runtime,
-    place: Place,
+    place: StoreLocation,
     quota: Option<Arc<Quota>>,
 }
 
@@ -77,7 +77,7 @@ fn work() -> Result<Outcome> {
         Task::Restore(cluster, choice) => Ok(restore(cluster, choice, pod)),
         Task::Probe => {
             // A volume that is too full for a pack still accepts a small file.
-            let bytes = if pod.place == Place::Claim {
+            let bytes = if pod.place == StoreLocation::Claim {
                 32 << 20
             } else {
                 8

@@ -43,7 +43,7 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
         // What was written while a backup was made need not be in it.
-        None => taken.started.0,
+        None => taken.start_time.0,
     };
     // The backup already contains an idle log's last segment, which may since have been lost.
     let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));

@@ -1,6 +1,6 @@
 //! Which backups stay. Pure.
 
-use backlot_api::protection::Keep;
+use backlot_api::protection::Retention;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 ///
 /// The newest scheduled one always does. One that a person asked for takes nobody's place, and stays until
 /// it is older than all scheduled ones that do, and than the time that `keep` reaches back.
-pub fn kept(backups: &[(Timestamp, bool)], keep: Keep) -> Vec<bool> {
+pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
     type Period = fn(usize, Date) -> (i64, i64);
     let rules: [(u32, Period); 4] = [
         (keep.last.max(1), |index, _| {
@@ -49,7 +49,7 @@ pub fn kept(backups: &[(Timestamp, bool)], keep: Keep) -> Vec<bool> {
 }
 
 /// Seconds that `keep` reaches back where there is a backup every day, at least a day.
-fn span(keep: Keep) -> i64 {
+fn span(keep: Retention) -> i64 {
     let days = keep
         .daily
         .max(keep.weekly * 7)
@@ -73,16 +73,16 @@ mod tests {
     #[test]
     fn a_week_of_days_and_the_last_of_five_weeks_stay() {
         let nights: Vec<_> = (0..60).map(|day| (at(day * 24 + 2), true)).collect();
-        let stays = kept(&nights, Keep::USUAL);
+        let stays = kept(&nights, Retention::DEFAULT);
         let days: Vec<_> = (0..60).filter(|day| stays[*day]).collect();
         assert_eq!(days, [34, 41, 48, 53, 54, 55, 56, 57, 58, 59]);
     }
 
     #[test]
     fn a_backup_by_hand_outlives_the_next_night_but_not_all() {
-        let keep = Keep {
+        let keep = Retention {
             daily: 2,
-            ..Keep::default()
+            ..Retention::default()
         };
         let mut all = vec![(at(10), false), (at(11), false), (at(26), true)];
         assert_eq!(kept(&all, keep), [true; 3]);
@@ -96,7 +96,7 @@ mod tests {
             steps in prop::collection::vec((0..200_i64, any::<bool>()), 1..60),
             (last, daily, weekly, monthly) in (0..3_u32, 0..8_u32, 0..5_u32, 0..3_u32),
         ) {
-            let keep = Keep { last, daily, weekly, monthly };
+            let keep = Retention { last, daily, weekly, monthly };
             let mut hours = 0;
             let all: Vec<_> = steps.iter().map(|(step, is)| { hours += step; (at(hours), *is) }).collect();
             let stays = kept(&all, keep);

@@ -19,7 +19,9 @@ pub(crate) struct Refused(pub String);
 
 /// The archived log ends before the requested time.
 #[derive(Debug, thiserror::Error)]
-#[error("spec.restoreFrom.time: the log after {backup} is stored until {reach}, not until {time}")]
+#[error(
+    "spec.restoreFrom.targetTime: the log after {backup} is stored until {reach}, not until {time}"
+)]
 pub(crate) struct NotArchivedYet {
     backup: String,
     reach: Timestamp,
@@ -30,7 +32,7 @@ pub(crate) struct NotArchivedYet {
 pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec<Snapshot>)> {
     let none = || {
         Refused(format!(
-            "the store has no backup of {}; check spec.restoreFrom.database",
+            "the store has no backup of {}; check spec.restoreFrom.databaseName",
             site.store
         ))
     };
@@ -48,8 +50,8 @@ pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec
     ensure!(
         foreign.is_empty() || is_clear,
         "{} has backups of an earlier namespace with the same name. To restore those, an administrator adds \
-         the namespace as both `from` and `to` to spec.copies of the BackupStore. To restore one of this \
-         namespace, set `backup` or `time`",
+         the namespace as both `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore. To restore one of this \
+         namespace, set `backupName` or `targetTime`",
         site.store
     );
     Ok((repository, own))
@@ -68,7 +70,7 @@ pub(crate) fn select<'a>(
     let reader = repository.reader()?;
     let earlier = all.iter().rev().filter(|it| {
         it.record.cluster_uid == chosen.record.cluster_uid
-            && it.record.taken.finished <= taken.finished
+            && it.record.taken.completion_time <= taken.completion_time
     });
     let mut bases: Vec<_> = earlier
         .clone()
@@ -82,17 +84,17 @@ pub(crate) fn select<'a>(
         ensure!(
             !has_target || !bases.is_empty(),
             Refused(format!(
-                "spec.restoreFrom: backup {name} was taken without logArchive; remove `time` and `position`"
+                "spec.restoreFrom: backup {name} was taken without logArchive; remove `targetTime` and `targetPosition`"
             ))
         );
     }
     let has_log = match bases.first() {
         Some(base) if taken.log_from.is_none() => {
-            is_archived_past(&log, &base.record, taken.finished.0, choice)?
+            is_archived_past(&log, &base.record, taken.completion_time.0, choice)?
         }
         base => base.is_some(),
     };
-    let end = has_log.then(|| end_of_log(&log, name, taken.finished.0, choice.time));
+    let end = has_log.then(|| end_of_log(&log, name, taken.completion_time.0, choice.time));
     let end = end.transpose()?.flatten();
     if end.is_none() {
         bases = vec![chosen];
@@ -114,7 +116,7 @@ pub(crate) fn select<'a>(
             // Only the engine knows whether the position is before the gap.
             return Ok((
                 base,
-                end_of_log(&log, name, taken.finished.0, Some(reachable))?,
+                end_of_log(&log, name, taken.completion_time.0, Some(reachable))?,
             ));
         }
         // Older backups need the same segment.
@@ -135,7 +137,10 @@ fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
         let is_before = choice.time.map_or(choice.backup.is_some(), |time| {
             time <= reachable || backup.taken.log_from.is_none()
         });
-        ensure!(is_before, Refused(format!("spec.restoreFrom.time: {fork}")));
+        ensure!(
+            is_before,
+            Refused(format!("spec.restoreFrom.targetTime: {fork}"))
+        );
     }
     Ok(log)
 }
@@ -189,12 +194,12 @@ pub(crate) fn end_after_volume(
     let name = &volume.name;
     let base = all.iter().map(|it| &it.record).rfind(|it| {
         it.cluster_uid == volume.cluster_uid
-            && it.taken.started.0 <= volume.time
+            && it.taken.start_time.0 <= volume.time
             && it.taken.log_from.is_some()
     });
     let base = base.ok_or_else(|| {
         Refused(format!(
-            "spec.restoreFrom.time: the log does not reach back to {name}; leave the time out"
+            "spec.restoreFrom.targetTime: the log does not reach back to {name}; leave the time out"
         ))
     })?;
     let log = log_for(site, base, choice)?;
@@ -216,14 +221,16 @@ fn fits(Record { name, taken, .. }: &Record, choice: &Choice) -> bool {
         .backup
         .as_ref()
         .is_none_or(|wanted| wanted == name || *wanted == taken.snapshot)
-        && choice.time.is_none_or(|time| taken.finished.0 <= time)
+        && choice
+            .time
+            .is_none_or(|time| taken.completion_time.0 <= time)
 }
 
 fn label(snapshot: &Snapshot) -> String {
     let Record { name, taken, .. } = &snapshot.record;
     format!(
         "{name} (id {}, finished {})",
-        taken.snapshot, taken.finished.0
+        taken.snapshot, taken.completion_time.0
     )
 }
 
@@ -233,7 +240,7 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     let Some(snapshot) = fitting.last().copied() else {
         let newest: Vec<_> = all.iter().rev().take(5).map(label).collect();
         return Err(Refused(format!(
-            "spec.restoreFrom: no backup fits (a snapshot is named by `volumeSnapshot`). The oldest is {}, the newest are {}",
+            "spec.restoreFrom: no backup fits (a snapshot is named by `volumeSnapshotName`). The oldest is {}, the newest are {}",
             all.first().map(label).unwrap_or_default(),
             newest.join(", ")
         )));
@@ -249,7 +256,7 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     if choice.backup.is_some() && fitting.len() > 1 {
         let same: Vec<_> = fitting.into_iter().map(label).collect();
         return Err(Refused(format!(
-            "spec.restoreFrom.backup: several are called {name}; give one of these ids: {}",
+            "spec.restoreFrom.backupName: several are called {name}; give one of these ids: {}",
             same.join(", ")
         )));
     }
@@ -257,14 +264,14 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     if let Some(predecessor) = predecessor.filter(|_| !is_explicit(choice) && !is_restored) {
         return Err(Refused(format!(
             "spec.restoreFrom: the Database was re-created without its data, so the newest backup, {}, may be empty. \
-             The last backup of the earlier Database is {}. Set `backup` or `time`; `backlot backups` lists both",
+             The last backup of the earlier Database is {}. Set `backupName` or `targetTime`; `backlot backups` lists both",
             label(snapshot),
             label(predecessor)
         )));
     }
     if *engine != choice.engine {
         return Err(Refused(format!(
-            "spec.class: {name} is a backup of {engine}, not of {}",
+            "spec.className: {name} is a backup of {engine}, not of {}",
             choice.engine
         )));
     }
@@ -287,7 +294,7 @@ fn end_of_log(
         ensure!(
             log.is_authentic(last)?,
             "the newest mark of the log is damaged. A running source writes another within a minute; \
-             otherwise set spec.restoreFrom.time to {}",
+             otherwise set spec.restoreFrom.targetTime to {}",
             reach(earlier)
         );
         return Ok(Some(last.clone()));

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_api::{Account, Database, Shared};
+use backlot_api::{Database, DatabaseAccount, Shared};
 use backlot_core::accounts::{self, Facts, Step};
 use backlot_core::health::Source;
 use backlot_core::ledger::Ledger;
@@ -57,13 +57,13 @@ impl<A: Agents> Accounts<A> {
     }
 
     /// Writes the finalizers or the status of one Account, if the step changes them.
-    async fn write_account(&self, stored: &Account, step: &Step) -> kube::Result<()> {
+    async fn write_account(&self, stored: &DatabaseAccount, step: &Step) -> kube::Result<()> {
         let (client, key) = (&self.0.client, Key::of(stored));
-        let is_this = |it: &&Account| it.name_any() == key.name;
+        let is_this = |it: &&DatabaseAccount| it.name_any() == key.name;
         if let Some(account) = step.finalizers.iter().find(is_this) {
             let metadata = json!({"resourceVersion": account.resource_version(), "finalizers": account.finalizers()});
             let patch = Patch::Merge(json!({"metadata": metadata}));
-            let api: Api<Account> = Api::namespaced(client.clone(), &key.namespace);
+            let api: Api<DatabaseAccount> = Api::namespaced(client.clone(), &key.namespace);
             api.patch(&key.name, &PatchParams::default(), &patch)
                 .await?;
         }
@@ -76,7 +76,7 @@ impl<A: Agents> Accounts<A> {
     /// Updates one Account, and reports on it the failed writes of the Secrets that it depends on.
     async fn update(
         &self,
-        account: &Account,
+        account: &DatabaseAccount,
         step: &Step,
         failures: &[(String, Failure)],
     ) -> kube::Result<()> {
@@ -105,7 +105,7 @@ impl<A: Agents> Controller for Accounts<A> {
         let (operator, caches) = (&self.0, &self.0.caches);
         // Asked before they are read: those that are not listed yet would be locked.
         let are_known = caches.know_accounts(&key.namespace);
-        let accounts: Vec<Shared<Account>> = caches
+        let accounts: Vec<Shared<DatabaseAccount>> = caches
             .accounts
             .group(key)
             .into_iter()

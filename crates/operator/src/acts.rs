@@ -1,4 +1,4 @@
-//! Carries out what people ask for by an [`Operation`]; what comes next is decided in `backlot_core::acts`.
+//! Carries out what people ask for by a [`DatabaseOperation`]; what comes next is decided in `backlot_core::acts`.
 //!
 //! Invariant: its status is written before members are asked.
 
@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backlot_api::database::DatabaseStatus;
-use backlot_api::operation::OperationStatus;
-use backlot_api::{Database, Operation};
+use backlot_api::operation::DatabaseOperationStatus;
+use backlot_api::{Database, DatabaseOperation};
 use backlot_core::acts::{self, Facts, Request};
 use backlot_core::health::Source;
 use backlot_core::snapshot::Snapshot;
@@ -31,7 +31,7 @@ const PROOF: Duration = Duration::from_secs(5);
 const ROUNDS: usize = 3;
 
 /// Whether this controller has work to do for an Operation. Restores are the work of `protection`.
-fn is_open(operation: &Operation) -> bool {
+fn is_open(operation: &DatabaseOperation) -> bool {
     !operation.is_over() && operation.spec.restore.is_none() && !receipt::awaits_status(operation)
 }
 
@@ -57,8 +57,8 @@ impl<A: Agents> Acts<A> {
 
     async fn record(
         &self,
-        operation: &Operation,
-        status: OperationStatus,
+        operation: &DatabaseOperation,
+        status: DatabaseOperationStatus,
     ) -> Result<(), Box<kube::Error>> {
         let mut decided = operation.clone();
         decided.status = Some(status);
@@ -123,7 +123,7 @@ impl<A: Agents> Acts<A> {
         }
         let of = Key {
             namespace: key.namespace.clone(),
-            name: operation.spec.database.clone(),
+            name: operation.spec.database_name.clone(),
         };
         let mut snapshot = operator.snapshot(&of, epoch);
         let wanted = snapshot.as_ref().and_then(validate::routed);

@@ -427,10 +427,10 @@ impl Writer {
         entries.extend(staging::credentials(&live));
         let entries = encode(entries).into_iter();
         data.extend(entries.map(|(key, value)| (key, Some(value))));
-        let earlier = annotation(&live, labels::SET_ASIDE);
+        let earlier = annotation(&live, labels::SUPERSEDED);
         let aside = earlier.map_or(old.clone(), |earlier| format!("{earlier},{old}"));
-        let record = annotation(&staged, labels::FOUNDED);
-        let annotations = json!({labels::FOUNDED: record, labels::SET_ASIDE: aside});
+        let record = annotation(&staged, labels::BOOTSTRAPPED);
+        let annotations = json!({labels::BOOTSTRAPPED: record, labels::SUPERSEDED: aside});
         let metadata = json!({"labels": {labels::CLUSTER_UID: new}, "annotations": annotations});
         let patch = json!({"metadata": metadata, "data": data});
         self.patch(database, &Target::of(Kind::Secret, &live), &patch)

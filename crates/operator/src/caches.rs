@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use backlot_api::link::{LinkGrant, LinkHalf};
+use backlot_api::link::{LinkGrant, LocalDatabaseLink};
 use backlot_api::tls_route::TlsRoute;
 use backlot_api::{
-    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseImage, DatabaseObject,
-    DatabaseQuota, Operation, VolumeSnapshot, labels,
+    BackupStore, Database, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseImage,
+    DatabaseObject, DatabaseOperation, DatabaseQuota, VolumeSnapshot, labels,
 };
 use backlot_core::health::{Conditions as _, is_rejection};
 use backlot_core::snapshot::{belongs_to, label};
@@ -56,19 +56,19 @@ pub struct Caches {
     /// Inspected images.
     pub images: Arc<Cache<DatabaseImage>>,
     /// One-shot acts. Databases do not wait for them.
-    pub operations: Arc<Cache<Operation>>,
+    pub operations: Arc<Cache<DatabaseOperation>>,
     /// Accounts, by Database, which does not wait for them either.
-    pub accounts: Arc<Cache<Account>>,
+    pub accounts: Arc<Cache<DatabaseAccount>>,
     /// Objects that people declare within Databases.
     pub declared: Arc<Cache<DatabaseObject>>,
     /// Halves of links, named like their Databases.
-    pub link_halves: Arc<Cache<LinkHalf>>,
-    /// So are grants.
+    pub link_halves: Arc<Cache<LocalDatabaseLink>>,
+    /// Link grants, by Database.
     pub link_grants: Arc<Cache<LinkGrant>>,
     /// Secrets of others that are lent to Accounts, by the Account's name.
     pub lent: Arc<Cache<Secret>>,
     /// Backups, by Database. Databases do not wait for them either, nor for what follows.
-    pub backups: Arc<Cache<Backup>>,
+    pub backups: Arc<Cache<DatabaseBackup>>,
     /// VolumeSnapshots that Backlot made; they are watched once `snapshots_needed` was told.
     pub volume_snapshots: Arc<Cache<VolumeSnapshot>>,
     /// Told when a Database has to do with volume snapshots.
@@ -113,7 +113,7 @@ impl Default for Caches {
             accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
             declared: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             link_halves: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            link_grants: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            link_grants: Cache::new(Rules::whole(ours).slimmed(label_grant)),
             lent: Cache::new(
                 Rules::whole(Grouping::Label(labels::ACCOUNT)).slimmed(accounts::slim_lent),
             ),
@@ -171,7 +171,7 @@ impl Caches {
 
     /// Databases of the Accounts of this name that may be lent Secrets in this namespace.
     pub fn borrowers(&self, to: &Key) -> Vec<Key> {
-        let database = |account: Arc<Account>| {
+        let database = |account: Arc<DatabaseAccount>| {
             let namespace = account
                 .metadata
                 .namespace
@@ -180,7 +180,7 @@ impl Caches {
             (*namespace == to.namespace || account.spec.binding_namespaces.contains(&to.namespace))
                 .then(|| Key {
                     namespace: namespace.clone(),
-                    name: account.spec.database.clone(),
+                    name: account.spec.database_name.clone(),
                 })
         };
         self.accounts
@@ -191,7 +191,7 @@ impl Caches {
     }
 
     /// Secrets that may be lent to an Account.
-    pub fn lent_to(&self, account: &Account) -> Vec<Arc<Secret>> {
+    pub fn lent_to(&self, account: &DatabaseAccount) -> Vec<Arc<Secret>> {
         let others = account.spec.binding_namespaces.iter().cloned();
         let key = |namespace| Key {
             namespace,
@@ -281,7 +281,7 @@ impl Caches {
 
     /// The class that a Database names.
     pub fn class_of(&self, database: &Database) -> Option<Arc<DatabaseClass>> {
-        self.classes.get(&Key::global(&database.spec.class))
+        self.classes.get(&Key::global(&database.spec.class_name))
     }
 }
 
@@ -306,20 +306,29 @@ fn keep_own_annotations<K: Resource>(object: &mut K) {
     }
 }
 
-/// A Backup is kept with the Database that its spec names, whatever its labels say.
-fn label_backup(backup: &mut Backup) {
+/// A DatabaseBackup is kept with the Database that its spec names, whatever its labels say.
+fn label_backup(backup: &mut DatabaseBackup) {
     keep_own_annotations(backup);
-    let database = backup.spec.database.clone();
+    let database = backup.spec.database_name.clone();
     backup
         .labels_mut()
         .insert(labels::DATABASE.to_owned(), database);
 }
 
 /// So is an Account.
-fn label_account(account: &mut Account) {
+fn label_account(account: &mut DatabaseAccount) {
     keep_own_annotations(account);
-    let database = account.spec.database.clone();
+    let database = account.spec.database_name.clone();
     account
+        .labels_mut()
+        .insert(labels::DATABASE.to_owned(), database);
+}
+
+/// Groups a LinkGrant under the Database in its spec, regardless of its labels.
+fn label_grant(grant: &mut LinkGrant) {
+    keep_own_annotations(grant);
+    let database = grant.spec.database_name.clone();
+    grant
         .labels_mut()
         .insert(labels::DATABASE.to_owned(), database);
 }
@@ -335,7 +344,8 @@ pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool 
     if let (Some(before), Some(after)) = (before.status.as_mut(), after.status.as_ref()) {
         before.conditions.clone_from(&after.conditions);
         before.summary.clone_from(&after.summary);
-        before.ready_members.clone_from(&after.ready_members);
+        before.ready_members = after.ready_members;
+        before.desired_members = after.desired_members;
     }
     is_same_but_version(&before, after)
 }

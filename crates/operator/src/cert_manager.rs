@@ -248,7 +248,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_certificate_for_our_key_and_names_is_taken_and_no_longer_than_its_authority() {
         let database = serde_json::from_value(
-            json!({"metadata": {"name": "bank"}, "spec": {"class": "acme"}}),
+            json!({"metadata": {"name": "bank"}, "spec": {"className": "acme"}}),
         )
         .unwrap();
         let issuer = serde_json::from_value(json!({"name": "house"})).unwrap();

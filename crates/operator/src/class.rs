@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use backlot_api::database_class::{ClassVersion, InspectedVersion};
+use backlot_api::database_class::{ClassVersion, InspectedVersion, PullSecretRef};
 use backlot_api::labels::AGENT;
 use backlot_api::{DatabaseClass, DatabaseImage};
 use backlot_core::build::{self, SecretOrder};
@@ -229,7 +229,7 @@ async fn inspect(
     version: &ClassVersion,
 ) -> Result<Outcome, ClassError> {
     let name = pod_name(class, version);
-    let pull = &class.spec.image_pull_secrets;
+    let pull = &PullSecretRef::names(&class.spec.image_pull_secrets);
     let pods: Api<Pod> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
     let Some(pod) = pods.get_opt(&name).await? else {
         identity(inspector).await?;

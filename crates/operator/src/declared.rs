@@ -58,7 +58,7 @@ impl<A: Agents> Declared<A> {
         };
         let of = Key {
             namespace: key.namespace.clone(),
-            name: object.spec.database.clone(),
+            name: object.spec.database_name.clone(),
         };
         if !caches.know(&key.namespace) {
             return Ok(Some(SOON));
@@ -85,7 +85,7 @@ impl<A: Agents> Declared<A> {
             if question.act == ObjectAct::Drop {
                 // Fails if the object has changed since it was read.
                 status::write(&operator.client, &*object).await?;
-                tracing::info!(database = %of, kind = object.spec.kind, name = object.engine_name(), "drop");
+                tracing::info!(database = %of, kind = object.spec.type_, name = object.engine_name(), "drop");
             }
             if let Some(answer) =
                 questions::request(operator, &of, snapshot, &question.request).await

@@ -125,7 +125,7 @@ pub(crate) async fn tell_retained<A>(operator: &Operator<A>, key: &Key) {
         key.name
     );
     let gone = ObjectReference {
-        api_version: Some("backlot.dev/v1alpha1".to_owned()),
+        api_version: Some("backlot.dev/v1beta1".to_owned()),
         kind: Some("Database".to_owned()),
         namespace: Some(key.namespace.clone()),
         name: Some(key.name.clone()),
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn an_image_warning_is_published_when_it_appears_and_when_it_takes_effect() {
-        let risk = json!({"member": "db-0", "verb": "health", "message": "slot a is lost", "appliesTo": "leaderChange"});
+        let risk = json!({"member": "db-0", "verb": "health", "message": "slot a is lost", "appliesTo": "LeaderChange"});
         let history = [
             json!({"leader": "db-0"}),
             json!({"leader": "db-0", "warnings": [risk]}),
             json!({"leader": "db-0", "warnings": [risk]}),
             json!({"leader": "db-1"}),
         ]
-        .map(|status| json!({"metadata": {}, "spec": {"class": "acme"}, "status": status}))
+        .map(|status| json!({"metadata": {}, "spec": {"className": "acme"}, "status": status}))
         .map(|database| serde_json::from_value::<Database>(database).unwrap());
         let events = history
             .windows(2)
@@ -175,7 +175,7 @@ mod tests {
                 json!([condition])
             };
             serde_json::from_value(
-                json!({"metadata": {"name": "orders"}, "spec": {"class": "acme"},
+                json!({"metadata": {"name": "orders"}, "spec": {"className": "acme"},
                 "status": {"conditions": conditions}}),
             )
             .unwrap()

@@ -21,6 +21,7 @@ pub mod links;
 pub mod metrics;
 pub mod pki;
 pub mod protection;
+pub mod quota_status;
 pub mod read;
 pub mod reconcile;
 pub mod routes;

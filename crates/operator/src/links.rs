@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::labels::UNLINK;
-use backlot_api::link::LinkHalf;
+use backlot_api::link::LocalDatabaseLink;
 use backlot_core::health::Source;
 use backlot_core::link::hub::new_half;
 use backlot_core::link::site::{self, End, Facts, Step};
@@ -44,7 +44,7 @@ impl<A: Agents> Controller for Links<A> {
         if let Some(half) = caches.link_halves.get(key) {
             status::report(client, &*half, Source::Main, &std::mem::take(&mut outcome)).await?;
         }
-        // The Database reports a LinkHalf that cannot be created.
+        // The Database reports a LocalDatabaseLink that cannot be created.
         if let Some(database) = caches.databases.get(key) {
             status::report(client, &*database, Source::Link, &outcome).await?;
         }
@@ -67,7 +67,7 @@ impl<A: Agents> Links<A> {
         let recorded = LinkRecord::of(secret.as_deref()).filter(|it| !it.is_over());
         let is_linked = recorded.is_some();
         let recorded = recorded.filter(|_| caches.databases.get(key).is_some());
-        let api = Api::<LinkHalf>::namespaced(operator.client.clone(), &key.namespace);
+        let api = Api::<LocalDatabaseLink>::namespaced(operator.client.clone(), &key.namespace);
         let half = match (caches.link_halves.get(key), recorded) {
             (None, None) => return Ok(None),
             _ if !are_known => return Ok(AGAIN),
@@ -83,11 +83,11 @@ impl<A: Agents> Links<A> {
             .and(snapshot.as_ref())
             .and_then(|it| Some(End::of(it, &validate::routed(it)?)));
         let is_given_up = snapshot.is_none() && half.metadata.deletion_timestamp.is_some();
-        let grant = caches.link_grants.get(key);
+        let grants = caches.link_grants.group(key);
         match site::step(&Facts {
             now: Timestamp::now(),
             half: &half,
-            grant: grant.as_ref().map(|it| &it.spec),
+            grant: site::select_grant(grants.iter().map(Arc::as_ref), &half, end.as_ref()),
             end: end.as_ref(),
             random: rand::random(),
         }) {
@@ -96,16 +96,16 @@ impl<A: Agents> Links<A> {
                 if let Some(secret) = secret {
                     store(&secrets, secret, &record).await?;
                 }
-                tracing::info!(database = %key, link = record.half.link, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
+                tracing::info!(database = %key, link = record.half.link_name, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
             }
             // Its absence releases nobody, and people need it to do that.
             _ if half.resource_version().is_none() => {
                 api.create(&PostParams::default(), &half).await?;
             }
             Step::Tell(status) => {
-                let told = LinkHalf {
+                let told = LocalDatabaseLink {
                     status: Some(*status),
-                    ..LinkHalf::clone(&half)
+                    ..LocalDatabaseLink::clone(&half)
                 };
                 caches
                     .link_halves
@@ -133,7 +133,7 @@ async fn store(api: &Api<Secret>, secret: &Secret, record: &LinkRecord) -> kube:
 }
 
 /// The finalizer goes first, so that this is never taken for a person's deletion.
-async fn remove(api: &Api<LinkHalf>, half: &LinkHalf) -> kube::Result<()> {
+async fn remove(api: &Api<LocalDatabaseLink>, half: &LocalDatabaseLink) -> kube::Result<()> {
     let (name, resource_version) = (half.name_any(), half.resource_version());
     let others: Vec<_> = half
         .finalizers()

@@ -25,7 +25,7 @@ pub(crate) async fn keyring<A>(
     task: &Task,
     namespace: &str,
 ) -> Result<Keyring> {
-    let (store, name) = (mover.store.name_any(), &mover.store.spec.secret);
+    let (store, name) = (mover.store.name_any(), &mover.store.spec.secret_ref.name);
     let secrets: Api<Secret> = Api::namespaced(operator.client.clone(), namespace);
     let entries = secrets.get_opt(name).await?.and_then(|secret| secret.data);
     let password = entries

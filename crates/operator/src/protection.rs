@@ -69,7 +69,7 @@ impl Caches {
             let restore = it.spec.restore.as_ref();
             (
                 &it.metadata,
-                restore.and_then(|it| it.from.volume_snapshot.as_deref()),
+                restore.and_then(|it| it.from.volume_snapshot_name.as_deref()),
             )
         });
         let here = of_databases
@@ -371,7 +371,9 @@ async fn carry_out<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
                 .map(drop)?)
         }
         Act::Release(snapshot) => delete(operator, &**snapshot).await,
-        Act::Order(backup) => create_for(operator, &**backup, Some(&backup.spec.database)).await,
+        Act::Order(backup) => {
+            create_for(operator, &**backup, Some(&backup.spec.database_name)).await
+        }
         Act::Try(trial) => {
             create_for(operator, &**trial, trial.labels().get(labels::VERIFIES)).await
         }
@@ -438,7 +440,7 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         Work::Task(task) => {
             let keys = keyring(operator, mover, task, &facts.namespace).await?;
             let job = Job {
-                place: mover.store.spec.place(),
+                place: mover.store.spec.location(),
                 task: task.clone(),
                 quota_bytes: mover.quota_bytes(),
             };
@@ -467,7 +469,7 @@ async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
         }
         Some(known) => Some(Pod::clone(&known)),
         None => {
-            if let (Some(claim), Work::Task(_)) = (&mover.store.spec.claim, &mover.work) {
+            if let (Some(claim), Work::Task(_)) = (&mover.store.spec.claim_name, &mover.work) {
                 questions::keep_pod_with_claim(&operator.client, &mut pod, claim).await?;
             }
             create(operator, &pod).await?

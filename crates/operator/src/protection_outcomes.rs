@@ -1,7 +1,7 @@
 //! Attributes each write for backups and restores to the object that reports its rejection.
 
 use backlot_api::job::Task;
-use backlot_api::{Database, Operation};
+use backlot_api::{Database, DatabaseOperation};
 use backlot_core::health::Source;
 use backlot_core::protection::mover::Work;
 use backlot_core::protection::{Act, wants_archive};
@@ -14,9 +14,9 @@ use crate::context::Operator;
 use crate::status;
 
 /// The Database that an Operation restores, if it does.
-pub(crate) fn restored(operation: &Operation) -> Option<Key> {
+pub(crate) fn restored(operation: &DatabaseOperation) -> Option<Key> {
     operation.spec.restore.as_ref().map(|_| Key {
-        name: operation.spec.database.clone(),
+        name: operation.spec.database_name.clone(),
         ..Key::of(operation)
     })
 }
@@ -47,7 +47,7 @@ impl FailedActs {
         combined
     }
 
-    /// Reports on the Backups and restore Operations of a Database, and the rest on the Database.
+    /// Reports on the DatabaseBackups and restore Operations of a Database, and the rest on the Database.
     ///
     /// Unless the step `is_complete`, some writes were not attempted and no rejection is cleared.
     pub(crate) async fn report<A>(
@@ -114,7 +114,7 @@ fn is_for_archiver_of(act: &Act, database: &Database) -> bool {
             matches!(&mover.work, Work::Task(Task::Archive(all)) if all.iter().any(|it| it.name == name))
         }
         Act::Stop(pod) => wants_archive(database)
-            .is_some_and(|it| pod.name_any() == names::archiver(&namespace, &it.store)),
+            .is_some_and(|it| pod.name_any() == names::archiver(&namespace, &it.store_name)),
         _ => false,
     }
 }

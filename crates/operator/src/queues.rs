@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backlot_api::Database;
-use backlot_api::link::LinkHalf;
+use backlot_api::link::LocalDatabaseLink;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::queue::{Queue, Rank};
 use backlot_standard::request::MemberState;
@@ -26,7 +26,8 @@ pub struct Queues {
     pub(crate) links: Arc<Queue>,
     pub(crate) protection: Arc<Queue>,
     pub(crate) stores: Arc<Queue>,
-    halves: Arc<Cache<LinkHalf>>,
+    pub(crate) quotas: Arc<Queue>,
+    halves: Arc<Cache<LocalDatabaseLink>>,
 }
 
 impl Queues {
@@ -44,6 +45,7 @@ impl Queues {
             links: Arc::new(Queue::new(|_| Rank::Urgent)),
             protection: Arc::new(Queue::new(|_| Rank::Urgent)),
             halves: Arc::clone(&caches.link_halves),
+            quotas: Arc::new(Queue::new(|_| Rank::Urgent)),
             stores: Arc::new(Queue::new(|_| Rank::Urgent)),
         }
     }
@@ -64,7 +66,7 @@ impl Queues {
         };
         // Writes stand still until the hub hears it, and clients until their route is written.
         if Timestamp::now()
-            .duration_since(half.spec.decision.since.0)
+            .duration_since(half.spec.decision.start_time.0)
             .abs()
             < DECISION
         {
@@ -85,7 +87,7 @@ fn rank(database: Option<&Database>) -> Rank {
     let status = database.status.as_ref();
     let judged = status.and_then(|status| status.observed_generation);
     let groups = status.map_or(&[][..], |status| &status.groups);
-    let is_founded = groups.iter().any(|group| group.founded);
+    let is_founded = groups.iter().any(|group| group.bootstrapped);
     let mut members = groups.iter().flat_map(|group| &group.members);
     let serves = is_founded && members.all(|member| member.state == MemberState::Joined);
     let is_edited = judged.is_some_and(|it| it >= 0) && judged != database.metadata.generation;
@@ -107,10 +109,10 @@ mod tests {
     use super::*;
 
     fn database(generation: i64, status: &serde_json::Value) -> Database {
-        let spec = json!({"class": "acme"});
+        let spec = json!({"className": "acme"});
         let metadata = json!({"name": "orders", "generation": generation});
         serde_json::from_value(json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Database",
+            "apiVersion": "backlot.dev/v1beta1", "kind": "Database",
             "metadata": metadata, "spec": spec, "status": status,
         }))
         .unwrap()
@@ -120,15 +122,15 @@ mod tests {
     fn who_serves_or_was_edited_goes_before_who_is_made() {
         let group = |founded, state| {
             let member = json!({"name": "orders-0", "ordinal": 0, "state": state});
-            json!([{"component": "data", "shard": 0, "founded": founded, "epoch": 0, "members": [member]}])
+            json!([{"component": "data", "shard": 0, "bootstrapped": founded, "epoch": 0, "members": [member]}])
         };
         assert_eq!(rank(Some(&database(1, &json!({})))), Rank::Patient);
-        let begun = json!({"observedGeneration": 1, "groups": group(false, "new")});
+        let begun = json!({"observedGeneration": 1, "groups": group(false, "New")});
         assert_eq!(rank(Some(&database(1, &begun))), Rank::Usual);
-        let founded = json!({"observedGeneration": 1, "groups": group(true, "joining")});
+        let founded = json!({"observedGeneration": 1, "groups": group(true, "Joining")});
         assert_eq!(rank(Some(&database(1, &founded))), Rank::Usual);
         assert_eq!(rank(Some(&database(2, &founded))), Rank::Urgent);
-        let serving = json!({"observedGeneration": 1, "groups": group(true, "joined")});
+        let serving = json!({"observedGeneration": 1, "groups": group(true, "Joined")});
         assert_eq!(rank(Some(&database(1, &serving))), Rank::Serving);
         assert_eq!(rank(Some(&database(2, &serving))), Rank::Urgent);
     }

@@ -148,7 +148,7 @@ impl<A: Agents> Operator<A> {
             let before = known.get(&key).map(|(_, images)| images);
             let is_news = before.map_or(!lost.is_empty(), |before| *before != lost);
             if is_news {
-                known.insert(key, (database.spec.class.clone(), lost));
+                known.insert(key, (database.spec.class_name.clone(), lost));
             }
             is_news
         });

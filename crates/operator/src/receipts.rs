@@ -1,4 +1,4 @@
-//! Writes the receipts of Operations and Backups, and restores their status from them (`backlot_core::receipt`).
+//! Writes the receipts of Operations and DatabaseBackups, and restores their status from them (`backlot_core::receipt`).
 
 use std::fmt::Debug;
 
@@ -41,7 +41,7 @@ where
     Ok(result.is_ok_and(|it| it.meta().resource_version != object.meta().resource_version))
 }
 
-/// Like [`sync`], for the Backups and restore Operations of a Database. Stops at the first write.
+/// Like [`sync`], for the DatabaseBackups and restore Operations of a Database. Stops at the first write.
 pub(crate) async fn sync_database<A>(operator: &Operator<A>, key: &Key) -> kube::Result<bool> {
     for backup in operator.caches.backups.group(key) {
         if sync(&operator.client, &*backup).await? {

@@ -187,7 +187,7 @@ fn settled(key: &Key) -> Duration {
 /// Whether there are members that can tell how it is, and it is to stay.
 fn is_founded(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
-    groups.any(|group| group.founded) && database.metadata.deletion_timestamp.is_none()
+    groups.any(|group| group.bootstrapped) && database.metadata.deletion_timestamp.is_none()
 }
 
 fn is_ready(database: &Database) -> bool {

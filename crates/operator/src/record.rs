@@ -70,12 +70,11 @@ mod tests {
     #[test]
     fn only_texts_can_wait() {
         let database = |parts: Value| -> Database {
-            let mut status =
-                json!({"observedGeneration": 1, "summary": "x", "readyMembers": "1/3"});
+            let mut status = json!({"observedGeneration": 1, "summary": "x", "readyMembers": 1});
             let parts = parts.as_object().unwrap().clone();
             status.as_object_mut().unwrap().extend(parts);
-            let (metadata, spec) = (json!({"name": "orders"}), json!({"class": "acme"}));
-            let kind = ("backlot.dev/v1alpha1", "Database");
+            let (metadata, spec) = (json!({"name": "orders"}), json!({"className": "acme"}));
+            let kind = ("backlot.dev/v1beta1", "Database");
             let database = json!({"apiVersion": kind.0, "kind": kind.1, "metadata": metadata, "spec": spec, "status": status});
             serde_json::from_value(database).unwrap()
         };
@@ -84,11 +83,7 @@ mod tests {
             json!([{"type": kind, "status": status, "reason": "R", "message": message, "lastTransitionTime": time}])
         };
         for (before, after, expected) in [
-            (
-                json!({}),
-                json!({"summary": "y", "readyMembers": "2/3"}),
-                true,
-            ),
+            (json!({}), json!({"summary": "y", "readyMembers": 2}), true),
             (json!({}), json!({"observedGeneration": 2}), false),
             (
                 json!({"conditions": condition("Ready", "False", "a")}),

@@ -33,6 +33,7 @@ use crate::metrics::Metrics;
 use crate::protection::{Protection, Stores};
 use crate::protection_outcomes::restored;
 use crate::queues::Queues;
+use crate::quota_status::Quotas;
 use crate::reconcile::Databases;
 use crate::routes::Routes;
 use crate::settings::Settings;
@@ -116,6 +117,7 @@ pub async fn run_with(
     tokio::spawn(async move { candidate.run().await });
     start_controllers(&operator, &queues, &leadership, &settings, &metrics);
     start_protection(&operator, &queues, &leadership, &metrics);
+    start_quotas(&operator, &queues, &leadership, &metrics);
     tokio::spawn(keep_gauges(operator, leadership.subscribe(), metrics));
 
     terminated.await;
@@ -192,6 +194,23 @@ fn start_controllers(
     look_at(&queues.accounts, |it| {
         [it.accounts.keys(), it.databases.keys()].concat()
     });
+}
+
+fn start_quotas(
+    operator: &Operator<NetworkAgents>,
+    queues: &Queues,
+    leadership: &Leadership,
+    metrics: &Arc<Metrics>,
+) {
+    let quotas = Quotas {
+        client: operator.client.clone(),
+        caches: operator.caches.clone(),
+    };
+    start(quotas, 1, &queues.quotas, leadership, metrics);
+    let cache = Arc::clone(&operator.caches.quotas);
+    let all = move || cache.keys();
+    let queue = Arc::clone(&queues.quotas);
+    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
 }
 
 fn start_protection(
@@ -376,7 +395,8 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
     // A Database that is refused is looked at every few seconds anyway.
-    watch_kind(client, scope, Config::default(), &caches.quotas, |_| {});
+    let quotas = touching(&[&queues.quotas]);
+    watch_kind(client, scope, Config::default(), &caches.quotas, quotas);
     let (news, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let asked = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
         Some(database) => news.protection.touch(&database),
@@ -445,7 +465,7 @@ fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
     let (queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
     let touched = move |key: Key| {
         let databases = databases.all();
-        let users = databases.iter().filter(|it| it.spec.class == key.name);
+        let users = databases.iter().filter(|it| it.spec.class_name == key.name);
         users.for_each(|database| queues.touch(&Key::of(&**database)));
         queues.classes.touch(&key);
     };

@@ -98,7 +98,7 @@ fn count_service(metrics: &Metrics, database: &Database) {
     let Some(status) = database.status.as_ref().filter(|_| is_wanted) else {
         return;
     };
-    let is_founded = status.groups.iter().any(|group| group.founded);
+    let is_founded = status.groups.iter().any(|group| group.bootstrapped);
     let mut conditions = status.conditions.iter();
     if let Some(it) =
         conditions.find(|it| it.type_ == "Available" && it.status == "False" && is_founded)
@@ -157,10 +157,10 @@ fn count_protection(metrics: &Metrics, database: &Database) {
     let status = database.status.as_ref().and_then(|it| it.backup.as_ref());
     let times = status.into_iter().flat_map(|it| {
         [
-            ("lastBackup", &it.last_backup),
-            ("lastVerifiedRestore", &it.last_verified_restore),
-            ("recoverableFrom", &it.recoverable_from),
-            ("recoverableTo", &it.recoverable_to),
+            ("lastBackupTime", &it.last_backup_time),
+            ("lastVerificationTime", &it.last_verification_time),
+            ("earliestRestoreTime", &it.earliest_restore_time),
+            ("latestRestoreTime", &it.latest_restore_time),
         ]
     });
     for (field, time) in times.filter_map(|(field, time)| Some((field, time.as_ref()?.0))) {
@@ -189,7 +189,7 @@ fn labels(database: &Database) -> DatabaseLabels {
         .next();
     let (reason, ready) = ready.unwrap_or_else(|| ("New".to_owned(), "Unknown".to_owned()));
     DatabaseLabels {
-        class: database.spec.class.clone(),
+        class: database.spec.class_name.clone(),
         reason,
         ready,
     }
@@ -205,10 +205,10 @@ mod tests {
     fn a_database_that_is_not_protected_is_told_by_name_until_it_is_gone() {
         let time = "2026-01-01T00:00:00Z";
         let database = json!({
-            "metadata": {"namespace": "shop", "name": "orders"}, "spec": {"class": "acme"},
-            "status": {"backup": {"lastBackup": time},
+            "metadata": {"namespace": "shop", "name": "orders"}, "spec": {"className": "acme"},
+            "status": {"backup": {"lastBackupTime": time},
                 "tls": {"mode": "Required", "stage": "Required", "applied": true, "notAfter": time},
-                "groups": [{"component": "data", "shard": 0, "founded": true, "epoch": 0, "members": []}], "conditions": [
+                "groups": [{"component": "data", "shard": 0, "bootstrapped": true, "epoch": 0, "members": []}], "conditions": [
                 {"type": "Available", "status": "False", "reason": "NoQuorum", "message": "", "lastTransitionTime": time},
                 {"type": "Protected", "status": "False", "reason": "LogArchiveLagging", "message": "", "lastTransitionTime": time},
             ]},
@@ -223,7 +223,7 @@ mod tests {
             r#"backlot_database_unavailable{database="shop/orders",reason="NoQuorum"} 1"#,
             r#"backlot_database_certificate_expiration_timestamp_seconds{database="shop/orders",mode="Required"} 1767225600"#,
             r#"backlot_database_unprotected{database="shop/orders",reason="LogArchiveLagging"} 1"#,
-            r#"backlot_database_backup_timestamp_seconds{database="shop/orders",field="lastBackup"} 1767225600"#,
+            r#"backlot_database_backup_timestamp_seconds{database="shop/orders",field="lastBackupTime"} 1767225600"#,
         ] {
             assert!(told.contains(line), "{told}");
         }

@@ -72,7 +72,7 @@ pub async fn plan(
     let is_upgrading =
         status.is_some_and(|it| it.groups.iter().any(|group| group.upgrade.is_some()));
     let held = status
-        .and_then(|it| it.plan.clone())
+        .and_then(|it| it.pending_plan.clone())
         .filter(|_| is_as_accepted && is_upgrading);
     let mut snapshot = observe(client, database, pods, inspections).await?;
     add_quotas(client, &mut snapshot).await?;
@@ -98,7 +98,7 @@ pub async fn plan(
 fn too_small(database: &Database, inspections: &Inspections) -> Option<String> {
     let spec = &database.spec;
     let has_one_size = spec.storage.auto_grow.is_none()
-        && spec.components.values().all(|it| it.storage_size.is_none());
+        && spec.components.iter().all(|it| it.storage.size.is_none());
     let size = quantity::bytes(spec.storage.size.as_ref()?).filter(|_| has_one_size)?;
     let used = inspections
         .values()
@@ -113,7 +113,7 @@ fn too_small(database: &Database, inspections: &Inspections) -> Option<String> {
 
 /// Not a refusal: volumes that were made by hand need no class, and not everybody may look.
 async fn missing_class(client: &Client, database: &Database) -> Option<String> {
-    let class = database.spec.storage.class_name.as_ref()?;
+    let class = database.spec.storage.storage_class_name.as_ref()?;
     let found = Api::<StorageClass>::all(client.clone())
         .get_opt(class)
         .await;
@@ -149,7 +149,7 @@ async fn observe(
         ..Secret::default()
     });
     let class = Api::<DatabaseClass>::all(client.clone())
-        .get_opt(&database.spec.class)
+        .get_opt(&database.spec.class_name)
         .await?;
     let recorded = Recorded::of(&database, secret.as_ref());
     let find = |pinned: &str| images.iter().find(|image| class::is_kept(image, pinned));

@@ -61,7 +61,8 @@ pub struct MemberStatus {
     pub health: Option<HealthOutput>,
     /// Settings.
     pub config: ConfigStatus,
-    /// Volumes that are nearly full, by name: at least 80, 90 or 95 of 100.
+    /// Volumes that are nearly full, by name: the highest mark reached, in percent. The marks are
+    /// 80, 90, 95 and the view's `autoGrowPercent`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub nearly_full: BTreeMap<String, u8>,
     /// Size of the file systems of those, in bytes: a report of before a volume grew tells by it.

@@ -39,6 +39,9 @@ pub struct ClusterView {
     /// How long a volume or an engine may hang before other members take over; 30 when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hang_timeout_seconds: Option<u32>,
+    /// Volume usage in percent that agents report in addition to 80, 90 and 95.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_grow_percent: Option<u8>,
     /// Immutable name for the engine.
     pub engine_name: String,
     /// Groups of every component.

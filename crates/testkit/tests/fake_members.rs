@@ -42,6 +42,7 @@ impl Bench {
             cluster_name: "x".to_owned(),
             namespace: None,
             hang_timeout_seconds: None,
+            auto_grow_percent: None,
             log_archive: false,
             restoring: false,
             tls: None,

@@ -30,7 +30,7 @@ spec:
           spec:
             description: Where backups lie, and who may put theirs there.
             properties:
-              atOnce:
+              maxConcurrentBackups:
                 default: 4
                 description: Number of concurrent backups. Half of the slots are reserved for namespaces with no running backup.
                 format: uint32
@@ -396,7 +396,7 @@ spec:
                 maxLength: 253
                 minLength: 1
                 type: string
-              volumeSnapshotClasses:
+              volumeSnapshotClassNames:
                 description: VolumeSnapshotClasses with which these namespaces may make volume snapshots.
                 items:
                   type: string

@@ -33,7 +33,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A database type: a list of images that follow the Database Image Standard. Databases name it in spec.class.'
+        description: 'A database type: a list of images that follow the Database Image Standard. Databases name it in spec.className.'
         properties:
           spec:
             description: 'A database type: images that follow the Database Image Standard.'

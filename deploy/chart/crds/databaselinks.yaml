@@ -142,7 +142,7 @@ spec:
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.family, source, target and include are immutable. To switch over, set spec.writer
               rule: self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
-            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LinkHalf of the target'
+            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target'
               rule: self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)
           status:
             default:
@@ -196,7 +196,7 @@ spec:
                 default: ''
                 description: For spec.force or spec.reseed. It holds for this link and epoch only.
                 type: string
-              consentWaitsSince:
+              confirmationPendingTime:
                 description: Since when the spec has it, and it cannot act. After a minute it is void.
                 format: date-time
                 nullable: true
@@ -289,7 +289,7 @@ spec:
                 default: ''
                 description: In one line.
                 type: string
-              voidConsents:
+              expiredTokenCount:
                 default: 0
                 description: How many became void so.
                 format: uint32

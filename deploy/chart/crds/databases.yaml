@@ -15,7 +15,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.class
+    - jsonPath: .spec.className
       name: Class
       type: string
     - jsonPath: .status.version
@@ -174,7 +174,7 @@ spec:
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: spec.class is immutable; create another Database and move the data
+                - message: spec.className is immutable; create another Database and move the data
                   rule: self == oldSelf
               components:
                 additionalProperties:
@@ -844,7 +844,7 @@ spec:
                     required:
                     - store
                     type: object
-                  lastBackup:
+                  lastBackupTime:
                     description: When the newest complete backup ended.
                     format: date-time
                     nullable: true
@@ -876,12 +876,12 @@ spec:
                     - snapshot
                     - time
                     type: object
-                  lastVerifiedRestore:
+                  lastVerificationTime:
                     description: When a backup was last restored and found sound.
                     format: date-time
                     nullable: true
                     type: string
-                  lastVolumeSnapshot:
+                  lastVolumeSnapshotTime:
                     description: Of which moment the newest volume snapshot is.
                     format: date-time
                     nullable: true
@@ -1319,7 +1319,7 @@ spec:
                                 nullable: true
                                 type: string
                             type: object
-                          restartOrdered:
+                          restartRequestTime:
                             description: The last order to restart that the pod has followed.
                             format: date-time
                             nullable: true
@@ -1382,7 +1382,7 @@ spec:
                 description: Image that members run, pinned by digest.
                 nullable: true
                 type: string
-              lastApproved:
+              lastApprovedPlan:
                 description: Hash of the last plan that was approved and begun.
                 nullable: true
                 type: string
@@ -1410,7 +1410,7 @@ spec:
                 nullable: true
                 type: string
               link:
-                description: Its link to another Database; kubectl get linkhalf says more.
+                description: Its link to another Database; kubectl get localdatabaselink says more.
                 nullable: true
                 properties:
                   copy:
@@ -1452,7 +1452,7 @@ spec:
                     - Guest
                     - Unlinked
                     type: string
-                  seededAt:
+                  lastSeedTime:
                     description: When its data was last replaced; earlier backups are of other data.
                     format: date-time
                     nullable: true
@@ -1515,7 +1515,7 @@ spec:
                   - uid
                   type: object
                 type: array
-              restartOrdered:
+              restartRequestTime:
                 description: When the last Operation was made that restarts all members.
                 format: date-time
                 nullable: true
@@ -1527,7 +1527,7 @@ spec:
                   keys:
                     description: Changes with the keys between operator and agents.
                     type: string
-                  lastRotated:
+                  lastRotationTime:
                     description: When the last one was over.
                     format: date-time
                     nullable: true

@@ -54,7 +54,7 @@ spec:
     - name: containers
       expression: >-
         variables.pods.map(pod, pod.spec.containers + pod.spec.?initContainers.orValue([]))
-    # Whether a Secret has asked for the binding of an Account, and gets nothing but entries.
+    # Whether a Secret has asked for the binding of a DatabaseAccount, and gets nothing but entries.
     - name: isLent
       expression: >-
         size(variables.secrets) > 0 && oldObject != null &&

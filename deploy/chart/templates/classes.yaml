@@ -1,9 +1,8 @@
-{{- range $name, $versions := .Values.classes }}
+{{- range $name, $spec := .Values.classes }}
 ---
-apiVersion: backlot.dev/v1alpha1
+apiVersion: backlot.dev/v1beta1
 kind: DatabaseClass
 metadata:
   name: {{ $name }}
-spec:
-  versions: {{ toYaml $versions | nindent 4 }}
+spec: {{- toYaml $spec | nindent 2 }}
 {{- end }}

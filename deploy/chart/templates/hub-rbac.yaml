@@ -6,10 +6,10 @@ kind: ClusterRole
 metadata: {name: backlot-hub}
 rules:
 - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
-- {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1alpha1.fleet.backlot.dev], verbs: [get, patch]}
-- {apiGroups: [backlot.dev], resources: [rollouts], verbs: [list, watch]}
+- {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1beta1.fleet.backlot.dev], verbs: [get, patch]}
+- {apiGroups: [backlot.dev], resources: [databaserollouts], verbs: [list, watch]}
 - {apiGroups: [backlot.dev], resources: [databaselinks], verbs: [list, watch, patch]}
-- {apiGroups: [backlot.dev], resources: [databaselinks/status, rollouts/status], verbs: [update]}
+- {apiGroups: [backlot.dev], resources: [databaselinks/status, databaserollouts/status], verbs: [update]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -50,7 +50,7 @@ kind: ClusterRole
 metadata: {name: backlot-fleet-view}
 rules:
 - {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases, fleetsites, fleetusages], verbs: [get, list, watch]}
-- {apiGroups: [backlot.dev], resources: [databaselinks, rollouts], verbs: [get, list, watch]}
+- {apiGroups: [backlot.dev], resources: [databaselinks, databaserollouts], verbs: [get, list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -59,5 +59,5 @@ rules:
 - {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases, fleetsites, fleetusages], verbs: [get, list, watch]}
 - {apiGroups: [fleet.backlot.dev], resources: [fleetdatabases], verbs: [create, update]}
 - {apiGroups: [fleet.backlot.dev], resources: [fleetsites], verbs: [update]}
-- {apiGroups: [backlot.dev], resources: [databaselinks, rollouts], verbs: [get, list, watch, create, update, patch, delete]}
+- {apiGroups: [backlot.dev], resources: [databaselinks, databaserollouts], verbs: [get, list, watch, create, update, patch, delete]}
 {{- end }}

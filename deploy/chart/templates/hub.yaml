@@ -108,10 +108,10 @@ spec:
 # The hub writes caBundle.
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
-metadata: {name: v1alpha1.fleet.backlot.dev}
+metadata: {name: v1beta1.fleet.backlot.dev}
 spec:
   group: fleet.backlot.dev
-  version: v1alpha1
+  version: v1beta1
   groupPriorityMinimum: 1000
   versionPriority: 10
   service: {name: backlot-hub, namespace: {{ $hub.namespace }}}

@@ -17,12 +17,12 @@ metadata: {name: {{ .Release.Namespace }}-backlot-site}
 rules:
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [get, list, watch]}
 - {apiGroups: [backlot.dev], resources: [databaseclasses, databaseimages], verbs: [get, list]}
-- {apiGroups: [backlot.dev], resources: [backups], verbs: [list]}
+- {apiGroups: [backlot.dev], resources: [databasebackups], verbs: [list]}
 - {apiGroups: [""], resources: [events], verbs: [list]}
 {{- if eq .Values.site.access "Edit" }}
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
 # A half does nothing without the owner's LinkGrant.
-- {apiGroups: [backlot.dev], resources: [linkhalves], verbs: [get, create, update]}
+- {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [get, create, update]}
 # For plans.
 - {apiGroups: [backlot.dev], resources: [databasequotas], verbs: [list]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
@@ -49,9 +49,9 @@ spec:
     - {name: hubs-account, expression: {{ toJson $users | printf "request.userInfo.username in %s" | quote }}}
   matchConstraints:
     resourceRules:
-      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases, linkhalves]}
+      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases, localdatabaselinks]}
   variables:
-    - {name: isHalf, expression: "request.resource.resource == 'linkhalves'"}
+    - {name: isHalf, expression: "request.resource.resource == 'localdatabaselinks'"}
     - {name: is, expression: dyn(object)}
     # A new one is compared with the defaults.
     - name: was
@@ -63,7 +63,7 @@ spec:
       expression: >-
         variables.isHalf || oldObject != null ||
         namespaceObject.metadata.?labels[?'backlot.dev/hub-may-create'].orValue('') == 'true'
-    - message: A hub sets only the spec of a LinkHalf.
+    - message: A hub sets only the spec of a LocalDatabaseLink.
       expression: >-
         !variables.isHalf ||
         ['labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field]) &&
@@ -71,7 +71,7 @@ spec:
     - message: A hub sets only version, members, resources, storage and config of a Database.
       expression: >-
         variables.isHalf || [variables.is, variables.was].all(state, state.spec.all(field,
-          field in ['class', 'config', 'members', 'resources', 'storage', 'version'] ||
+          field in ['className', 'config', 'members', 'resources', 'storage', 'version'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
     - message: A hub sets only Backlot's own annotations.

@@ -9,7 +9,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, accounts/status, backups, backups/status, databaseobjects, databaseobjects/status, databasequotas, databases, databases/status, databases/scale, linkgrants, linkhalves, operations, operations/status]
+  resources: [databaseaccounts, databaseaccounts/status, databasebackups, databasebackups/status, databaseobjects, databaseobjects/status, databasequotas, databasequotas/status, databases, databases/status, databases/scale, linkgrants, localdatabaselinks, databaseoperations, databaseoperations/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -21,10 +21,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [backlot.dev]
-  resources: [accounts, backups, databaseobjects, databases, databases/scale, linkgrants, operations]
+  resources: [databaseaccounts, databasebackups, databaseobjects, databases, databases/scale, linkgrants, databaseoperations]
   verbs: [create, update, patch, delete, deletecollection]
-# Takes a Database out of its link, also while the hub is gone.
-- {apiGroups: [backlot.dev], resources: [linkhalves], verbs: [delete]}
+# Takes a Database out of its link, even without the hub. A promotion also needs an annotation on the Database.
+- {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [delete]}
 ---
 # Classes and stores belong to no namespace, so that no role within one can show them. They name
 # images, buckets, and Secrets without their content.

@@ -105,7 +105,7 @@ impl<'a> Link<'a> {
         // An engine may keep a file of its log for every switchover.
         object["spec"]["storage"]["size"] = json!("2Gi");
         if let Some(worker) = profile.worker() {
-            object["spec"]["components"] = json!({worker: {"members": 1}});
+            object["spec"]["components"] = json!([{"name": worker, "members": 1}]);
         }
         for side in Side::BOTH {
             self.end(side).kubectl.make_namespace()?;
@@ -123,7 +123,7 @@ impl<'a> Link<'a> {
     pub fn grant(&self, side: Side) -> Result<()> {
         let door =
             json!({"type": "NodePort", "addresses": [open_node_ports(&self.site(side).cluster)?]});
-        let spec = json!({"peer": self.address(side.other()), "send": true, "receive": true, "door": door});
+        let spec = json!({"databaseName": self.name, "peer": self.address(side.other()), "send": true, "receive": true, "endpoint": door});
         self.apply(&self.end(side).kubectl, "LinkGrant", &spec)
     }
 
@@ -140,7 +140,7 @@ impl<'a> Link<'a> {
         if family == Some(Family::Peer) {
             self.end(Side::Target).write(1, self.last())?;
         }
-        self.create(json!({"family": family}))?;
+        self.create(json!({"topology": family}))?;
         self.flows_from(Side::Source)
     }
 
@@ -178,9 +178,15 @@ impl<'a> Link<'a> {
         self.wait_says("Replicating:")
     }
 
-    /// Consents to `force` or `reseed`, with the target as the writer.
-    pub fn consent_to(&self, field: &str) -> Result<()> {
-        self.edit(&json!({"writer": Side::Target, field: self.status()?["consent"]}))
+    /// Requests `forceFailover` or `reseed`, with the target as the writer.
+    pub fn confirm(&self, field: &str) -> Result<()> {
+        self.edit(&json!({"writer": Side::Target, field: self.confirmation()?}))
+    }
+
+    /// A valid value of `spec.forceFailover` or `spec.reseed`.
+    pub fn confirmation(&self) -> Result<Value> {
+        let token = self.status()?["confirmationToken"].take();
+        Ok(json!({"confirmationToken": token, "acceptDataLoss": true}))
     }
 
     /// Deletes the link, and waits until it is gone.
@@ -209,7 +215,7 @@ impl<'a> Link<'a> {
     }
 
     fn apply(&self, kubectl: &Kubectl, kind: &str, spec: &Value) -> Result<()> {
-        let object = json!({"apiVersion": "backlot.dev/v1alpha1", "kind": kind, "metadata": {"name": self.name}, "spec": spec});
+        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": kind, "metadata": {"name": self.name}, "spec": spec});
         kubectl.apply(&object.to_string()).map(drop)
     }
 }

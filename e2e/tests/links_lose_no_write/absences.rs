@@ -63,7 +63,7 @@ pub fn dead_link_spares_the_volume(link: &Link<'_>) -> Result<()> {
         link.write(Source)
     })?;
     link.wait_says("Diverged:")?;
-    link.edit(&json!({"reseed": link.status()?["consent"]}))?;
+    link.edit(&json!({"reseed": link.confirmation()?}))?;
     link.flows_from(Source)
 }
 
@@ -90,8 +90,12 @@ pub fn old_link_frees_nobody(link: &Link<'_>) -> Result<()> {
     while_cut(link, || {
         link.write(Target)?;
         without_operator(link, Source, || {
-            kubectl.patch("linkhalf", name, &json!({"metadata": {"finalizers": null}}))?;
-            kubectl.run(&["delete", "linkhalf", name])?;
+            kubectl.patch(
+                "localdatabaselink",
+                name,
+                &json!({"metadata": {"finalizers": null}}),
+            )?;
+            kubectl.run(&["delete", "localdatabaselink", name])?;
             kubectl.apply(&old_half.to_string()).map(drop)
         })?;
         half_says(link, Source, "does not follow from epoch")?;

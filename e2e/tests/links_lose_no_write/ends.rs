@@ -1,15 +1,16 @@
 //! Links that never begin, and links that end.
 
 use anyhow::{Result, ensure};
+use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::link::Side::{Source, Target};
-use backlot_e2e::link::{Link, Side};
+use backlot_e2e::link::{LIMIT, Link, Side};
 use backlot_standard::link::Family;
 use serde_json::json;
 
 use crate::scene::{furnish, half, half_says, while_cut};
 
 pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
-    link.create(json!({"family": Family::Stretch}))?;
+    link.create(json!({"topology": Family::Stretch}))?;
     let instead = link
         .end(Source)
         .profile
@@ -20,23 +21,35 @@ pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
     link.wait_says(&format!("has no Stretch. {}", instead.map_or("", |it| it)))?;
     let source = half(link, Target)?["spec"]["peer"].take();
     for (kind, spec, words) in [
-        ("dblink", json!({"family": "Mirror"}), "are immutable"),
+        ("dblink", json!({"topology": "Mirror"}), "are immutable"),
         ("dblink", json!({"include": ["a*"]}), "are immutable"),
-        ("dblink", json!({"target": source}), "name another Database"),
-        ("dblink", json!({"writer": Target}), "are for a Mirror"),
-        ("dblink", json!({"force": "yes"}), "are for a Mirror"),
-        ("linkgrant", json!({"door": null}), "how the peer gets here"),
+        ("dblink", json!({"target": source}), "must differ"),
+        ("dblink", json!({"writer": Target}), "require the Mirror"),
+        (
+            "dblink",
+            json!({"forceFailover": {"confirmationToken": "yes", "acceptDataLoss": true}}),
+            "require the Mirror",
+        ),
+        ("linkgrant", json!({"endpoint": null}), "is required"),
         (
             "linkgrant",
             json!({"send": false, "receive": false}),
             "delete the grant",
         ),
-        ("linkhalf", json!({"side": Source}), "are immutable"),
-        ("linkhalf", json!({"decision": {"epoch": 0}}), "only rises"),
         (
-            "linkhalf",
-            json!({"decision": {"since": "9999-12-31T23:59:59Z"}}),
-            "too far ahead",
+            "localdatabaselink",
+            json!({"side": Source}),
+            "are immutable",
+        ),
+        (
+            "localdatabaselink",
+            json!({"decision": {"epoch": 0}}),
+            "must not decrease",
+        ),
+        (
+            "localdatabaselink",
+            json!({"decision": {"startTime": "9999-12-31T23:59:59Z"}}),
+            "before the year 9000",
         ),
     ] {
         let at = if kind == "dblink" {
@@ -62,7 +75,7 @@ pub fn new_target_is_a_stranger(link: &Link<'_>) -> Result<()> {
         .run(&["delete", "pod", target.client_pod()])?;
     furnish(link)?;
     link.wait_says("Replaced")?;
-    link.consent_to("force")?;
+    link.confirm("forceFailover")?;
     link.wait_says("Replaced")?;
     let status = link.status()?;
     ensure!(status["decision"]["writer"] == json!(Source), "{status}");
@@ -76,7 +89,7 @@ pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
     while_cut(link, || {
         link.kubectl()
             .run(&["delete", "databaselink", &link.name, "--wait=false"])?;
-        half_says(link, Target, "delete this LinkHalf")?;
+        half_says(link, Target, "delete this LocalDatabaseLink")?;
         link.writes_alone(Source)?;
         release(link, own)
     })?;
@@ -87,12 +100,21 @@ pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
     target.verify(own, own)
 }
 
-/// Deletes the target's half. It then has all records, and takes this one.
+/// Promotes the target. It then has all records, and takes this one.
 pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
     let target = link.end(Target);
-    target
-        .kubectl
-        .run(&["delete", "linkhalf", &link.name, "--timeout=2m"])?;
+    let (kubectl, name) = (&target.kubectl, &link.name);
+    kubectl.run(&["delete", "localdatabaselink", name, "--wait=false"])?;
+    half_says(link, Target, "requires a promotion")?;
+    let blocked = half(link, Target)?;
+    let annotations = json!({"backlot.dev/promote-accept-data-loss": blocked["spec"]["linkUid"]});
+    let patch = json!({"metadata": {"annotations": annotations}});
+    kubectl.patch("database", name, &patch)?;
+    // The hub re-creates the LocalDatabaseLink while the link exists.
+    wait_for("the LocalDatabaseLink to be deleted", LIMIT, || {
+        let current = kubectl.get("localdatabaselink", name)?.unwrap_or_default();
+        Ok((current["metadata"]["uid"] != blocked["metadata"]["uid"]).then_some(()))
+    })?;
     target.write(record, record)?;
     target.verify(1, link.last())
 }
@@ -103,7 +125,7 @@ pub fn unlink(link: &Link<'_>) -> Result<()> {
     for side in Side::BOTH {
         link.end(side).kubectl.run(&[
             "wait",
-            "linkhalf",
+            "localdatabaselink",
             &link.name,
             "--for=delete",
             "--timeout=2m",

@@ -23,7 +23,7 @@ pub fn story(link: &Link<'_>) -> String {
     let look = |side| {
         link.end(side)
             .kubectl
-            .run(&["get", "linkhalves,databases,pods"])
+            .run(&["get", "localdatabaselinks,databases,pods"])
     };
     [
         link.kubectl().run(&["get", "databaselinks"]),
@@ -37,14 +37,14 @@ pub fn story(link: &Link<'_>) -> String {
 pub fn half(link: &Link<'_>, side: Side) -> Result<Value> {
     link.end(side)
         .kubectl
-        .get("linkhalf", &link.name)?
+        .get("localdatabaselink", &link.name)?
         .context("no half")
 }
 
 pub fn half_says(link: &Link<'_>, side: Side, words: &str) -> Result<()> {
     link.end(side)
         .kubectl
-        .wait_says("linkhalf", &link.name, words, LIMIT)
+        .wait_says("localdatabaselink", &link.name, words, LIMIT)
 }
 
 /// Fails unless the mirror can be read, and has not this record.

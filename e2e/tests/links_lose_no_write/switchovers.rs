@@ -37,12 +37,12 @@ pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
         .context("no door")?;
     cut_port(cluster, port.parse()?)?;
     link.write(Source)?;
-    link.edit(&json!({"writer": Target, "timeoutSeconds": 15}))?;
+    link.edit(&json!({"writer": Target, "switchoverTimeoutSeconds": 15}))?;
     link.wait_says("Connecting:")?;
     println!("{}", link.status()?["summary"]);
     link.writes_alone(Source)?;
     lacks(link, Target, link.last())?;
-    link.edit(&json!({"writer": Source, "timeoutSeconds": null}))?;
+    link.edit(&json!({"writer": Source, "switchoverTimeoutSeconds": null}))?;
     open_node_ports(cluster)?;
     link.flows_from(Source)
 }
@@ -51,11 +51,11 @@ pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
 pub fn old_token_moves_nothing(link: &Link<'_>) -> Result<()> {
     let answer = |reached: &Value| {
         let epoch = link.status()?["decision"]["epoch"].take();
-        let status = json!({"epoch": epoch, "reached": reached, "observedAt": jiff::Timestamp::now().to_string()});
+        let status = json!({"epoch": epoch, "reached": reached, "lastHeartbeatTime": jiff::Timestamp::now().to_string()});
         let patch = json!({"status": status}).to_string();
         link.end(Target).kubectl.run(&[
             "patch",
-            "linkhalf",
+            "localdatabaselink",
             &link.name,
             "--subresource=status",
             "--type=merge",
@@ -103,10 +103,10 @@ pub fn forced_ends_with_one_writer(link: &Link<'_>) -> Result<()> {
     };
     let stray = link.unused();
     while_cut(link, || {
-        link.edit(&json!({"writer": Target, "force": "yes"}))?;
-        link.wait_says("set spec.force")?;
+        link.edit(&json!({"writer": Target, "forceFailover": {"confirmationToken": "yes", "acceptDataLoss": true}}))?;
+        link.wait_says("set spec.forceFailover")?;
         link.writes_alone(Source)?;
-        link.consent_to("force")?;
+        link.confirm("forceFailover")?;
         link.write(Target)?;
         link.end(Source).write(stray, stray)?;
         risk_is("True")
@@ -114,7 +114,7 @@ pub fn forced_ends_with_one_writer(link: &Link<'_>) -> Result<()> {
     risk_is("False")?;
     link.writes_alone(Target)?;
     link.wait_says("set spec.reseed")?;
-    link.consent_to("reseed")?;
+    link.confirm("reseed")?;
     link.flows_from(Target)?;
     lacks(link, Source, stray)?;
     link.switch_to(Source)

@@ -32,7 +32,7 @@ pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
     let (before, old) = (generations()?, canary.get()?["status"]["image"].take());
     fleet.east.roll_out(
         "mistyped",
-        &json!({"selector": {"class": class}, "change": {"config": {"no_such": "1"}}}),
+        &json!({"selector": {"className": class}, "change": {"config": {"no_such": "1"}}}),
     )?;
     fails_with(order(fleet, "mistyped wait"), "unknown setting")?;
 
@@ -41,15 +41,16 @@ pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
     canary
         .kubectl
         .run(&["cordon", "node-1", "node-2", "node-3"])?;
-    let spec = json!({"selector": {"class": class}, "change": {"version": PATCHED}, "soak": "0s", "timeout": "20s",
-        "canaries": {"matchLabels": {"tier": "gold"}}});
+    let spec = json!({"selector": {"className": class}, "change": {"version": PATCHED}, "soak": "0s", "timeout": "20s",
+        "canaries": {"labelSelector": {"matchLabels": {"tier": "gold"}}}});
     fleet.east.roll_out("unlucky", &spec)?;
     fails_with(order(fleet, "unlucky wait"), "Halted: west/shop/orders")?;
     println!("{}", order(fleet, "unlucky")?);
-    fleet
-        .east
-        .kubectl(HUB)
-        .patch("rollout", "unlucky", &json!({"spec": {"timeout": "5m"}}))?;
+    fleet.east.kubectl(HUB).patch(
+        "databaserollout",
+        "unlucky",
+        &json!({"spec": {"timeout": "5m"}}),
+    )?;
     order(fleet, "unlucky rollback")?;
     comes_to_say("RollingBack", || order(fleet, "unlucky"))?;
     canary
@@ -71,7 +72,7 @@ pub fn image_goes_out_in_waves(fleet: &Fleet) -> Result<()> {
     let image = fleet.east.offer_patch(&fleet.profile)?;
     says(&fleet.east.backlot("fleet --behind")?, "4 of 4");
     fleet.databases[0].start_writing(21)?;
-    let spec = json!({"selector": {"class": fleet.profile.class}, "change": {"image": image}, "soak": "3s", "maxConcurrent": {"perSite": 1}});
+    let spec = json!({"selector": {"className": fleet.profile.class}, "change": {"image": image}, "soak": "3s", "maxConcurrent": {"perSite": 1}});
     fleet.east.roll_out("patch", &spec)?;
     println!("{}", order(fleet, "patch wait")?);
     assert_eq!(
@@ -93,12 +94,12 @@ pub fn site_is_away(fleet: &Fleet) -> Result<()> {
     let (east, west) = (&fleet.east, &fleet.west);
     let (key, value) = fleet.profile.live.as_ref().context("no setting")?;
     cut(&east.cluster, &west.cluster)?;
-    east.wait_for_site("west", "Away")?;
-    let table = fleet.kubectl("get fdb -A --field-selector=status.health=Away")?;
+    east.wait_for_site("west", "Unreachable")?;
+    let table = fleet.kubectl("get fdb -A --field-selector=status.health=Unreachable")?;
     println!("{table}");
     says(&table, "Warning: site west is away");
     says(&table, "ledger.west");
-    east.roll_out("setting", &json!({"selector": {"class": fleet.profile.class}, "change": {"config": {key: value}}, "soak": "3s"}))?;
+    east.roll_out("setting", &json!({"selector": {"className": fleet.profile.class}, "change": {"config": {key: value}}, "soak": "3s"}))?;
     comes_to_say("1/2", || order(fleet, "setting"))?;
     fleet.kubectl("delete pods --all")?;
     // West heals a member by itself meanwhile.

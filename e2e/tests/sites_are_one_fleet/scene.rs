@@ -59,7 +59,7 @@ impl Fleet {
         down(&self.west.cluster)?;
         self.east
             .kubectl(HUB)
-            .run(&["delete", "rollouts", "--all"])?;
+            .run(&["delete", "databaserollouts", "--all"])?;
         self.east.remove_hub()?;
         for namespace in ["shop", "billing"] {
             self.east.kubectl(namespace).remove_namespace()?;

@@ -23,7 +23,7 @@ pub fn kubectl_knows_it(fleet: &Fleet) -> Result<()> {
         says(&table, words);
     }
     comes_to_say("found sound", || {
-        fleet.kubectl("explain fdb.status.lastVerifiedRestore")
+        fleet.kubectl("explain fdb.status.lastVerificationTime")
     })?;
     says(
         &fleet.kubectl("delete fdb -n shop orders.west")?,
@@ -114,7 +114,7 @@ pub fn only_the_api_server_is_believed(fleet: &Fleet) -> Result<()> {
             ]);
         }
         capture(curl.arg(format!(
-            "https://{address}:6443/apis/fleet.backlot.dev/v1alpha1/fleetdatabases"
+            "https://{address}:6443/apis/fleet.backlot.dev/v1beta1/fleetdatabases"
         )))
     };
     says(&ask(Some("front-proxy/client"))?, "orders.west");
@@ -138,7 +138,9 @@ pub fn questions_are_answered(fleet: &Fleet) -> Result<()> {
     says(&ask("--behind")?, "0 of 4");
     says(&ask("--unverified")?, "4 of 4");
     let orders = &fleet.databases[2];
-    orders.edit(&json!({"backup": {"store": store::make(&orders.kubectl)?, "verify": "daily"}}))?;
+    orders.edit(
+        &json!({"backup": {"storeName": store::make(&orders.kubectl)?, "verify": "Daily"}}),
+    )?;
     comes_to_say("3 of 4", || ask("--unverified"))?;
     says(&ask("usage -n billing")?, &fleet.profile.memory);
     comes_to_say("west/billing", || ask("usage --month this"))
@@ -148,7 +150,7 @@ pub fn questions_are_answered(fleet: &Fleet) -> Result<()> {
 pub fn quotas_hold(fleet: &Fleet) -> Result<()> {
     let kubectl = fleet.west.kubectl("crowd");
     kubectl.make_namespace()?;
-    kubectl.apply(&json!({"apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseQuota", "metadata": {"name": "team"}, "spec": {"members": 1}}).to_string())?;
+    kubectl.apply(&json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseQuota", "metadata": {"name": "team"}, "spec": {"members": 1}}).to_string())?;
     let items = ["a", "b", "c", "d", "e"].map(|name| {
         let mut database = fleet.databases[1].manifest(1);
         (

@@ -203,7 +203,7 @@ func (o observation) verdictWithoutSQL() healthReport {
 		report.add("NotAnswering", "the postmaster does not accept connections")
 	case o.server.isOverloaded():
 		report.Ready = servesClients
-		report.add("Overloaded", "sessions are waiting for CPU time; raise spec.resources.cpu")
+		report.add("Overloaded", "sessions are waiting for CPU time; raise spec.resources.limits.cpu")
 	default:
 		report.Process = "hung"
 		report.add("NotAnswering", "PostgreSQL does not respond to queries")

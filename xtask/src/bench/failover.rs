@@ -84,7 +84,7 @@ fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()
     manifest["spec"]["storage"]["size"] = json!(format!("{}Mi", 2048 + 4 * arguments.mebibytes));
     if is_loaded {
         // Enough for an engine that keeps all data in memory.
-        manifest["spec"]["resources"]["memory"] =
+        manifest["spec"]["resources"]["limits"]["memory"] =
             json!(format!("{}Mi", 512 + 3 * arguments.mebibytes));
     }
     scene.kubectl.apply(&manifest.to_string())?;

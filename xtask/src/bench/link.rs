@@ -95,7 +95,10 @@ fn lag(link: &Link<'_>) -> Result<String> {
     while began.elapsed() < LOAD {
         source.write(first + 1, first + BATCH)?;
         records += u64::from(BATCH);
-        let half = link.end(Target).kubectl.get("linkhalf", &link.name)?;
+        let half = link
+            .end(Target)
+            .kubectl
+            .get("localdatabaselink", &link.name)?;
         lags.push(half.context("no half")?["status"]["lag"].take());
     }
     let spread = |field: &str| {
@@ -117,7 +120,7 @@ fn lag(link: &Link<'_>) -> Result<String> {
     ))
 }
 
-/// From the consent until the target confirms a write, with the source cut off.
+/// From the forced failover until the target confirms a write, with the source cut off.
 fn forced(link: &Link<'_>) -> Result<Duration> {
     link.flows_from(Source)?;
     cut(&link.hub().cluster, &link.site(Source).cluster)?;
@@ -126,7 +129,7 @@ fn forced(link: &Link<'_>) -> Result<Duration> {
     // The application is trying by then.
     sleep(Duration::from_secs(2));
     let start = now_milliseconds()?;
-    link.consent_to("force")?;
+    link.confirm("forceFailover")?;
     link.wait_for_write(Target)?;
     let (first, _) = link.end(Target).stop_writing()?[0];
     link.end(Target).verify(1, link.last())?;

@@ -205,7 +205,7 @@ fn lose_leader(story: &mut Story, cluster: &str, database: &Database) -> Result<
 fn start_restore(story: &mut Story, database: &Database) -> Result<()> {
     let (name, vault) = (&database.name, store::make(&database.kubectl)?);
     story.step(&format!("{name}: back it up, and store its log"), || {
-        database.edit(&json!({"backup": {"store": vault, "logArchive": true}}))?;
+        database.edit(&json!({"backup": {"storeName": vault, "logArchive": true}}))?;
         database.wait_true("Protected")?;
         database.wait_ready(database.profile.members)
     })?;
@@ -213,7 +213,7 @@ fn start_restore(story: &mut Story, database: &Database) -> Result<()> {
     story.step(&what, || {
         let moment = store::moment();
         database.client(&["drop"])?;
-        let from = json!({"store": vault, "time": moment});
+        let from = json!({"storeName": vault, "targetTime": moment});
         database.restore(&format!("{name}-before"), &from)?;
         // For what the demo shows next.
         database.write(1, RECORDS)

@@ -32,7 +32,7 @@ impl RestoreCheck {
 
     /// Whether the restore can start without waiting for the archiver.
     pub fn is_due(&self) -> bool {
-        self.from["time"].is_null() || self.created.elapsed() > ARCHIVE_DELAY
+        self.from["targetTime"].is_null() || self.created.elapsed() > ARCHIVE_DELAY
     }
 
     /// Restores a copy of `source`, and deletes it if its data is as expected.

@@ -57,14 +57,14 @@ impl Subject {
         let mut manifest = database.manifest(profile.members);
         let spec = &mut manifest["spec"];
         if is_upgraded {
-            spec["class"] = json!(scene.class_with_two_versions(&profile)?);
+            spec["className"] = json!(scene.class_with_two_versions(&profile)?);
             spec["version"] = json!("old");
         }
         spec["deletionPolicy"] = json!("Delete");
-        spec["resources"]["cpu"] = json!(settings.cpu);
+        spec["resources"]["limits"]["cpu"] = json!(settings.cpu);
         spec["config"] = json!(settings.config);
         let store = store::create_with_size(&scene.kubectl, "8Gi")?;
-        spec["backup"] = json!({"store": store, "logArchive": archives_log(&profile)});
+        spec["backup"] = json!({"storeName": store, "logArchive": archives_log(&profile)});
         scene.kubectl.apply(&manifest.to_string())?;
         wait_until_settled(&database).with_context(|| database.story())?;
         let client_image = scene.image("client")?;
@@ -131,9 +131,10 @@ impl Subject {
         let backup = self.back_up().context("backup under load")?;
         // The workload may hold every connection, so it pauses for the marker.
         self.restart_application(|| database.write(MARKER, MARKER))?;
-        let from = json!({"store": self.store(), "database": database.name, "backup": backup});
+        let from =
+            json!({"storeName": self.store(), "databaseName": database.name, "backupName": backup});
         let replaces = database.get()?["status"]["clusterUid"].take();
-        let mut action = json!({"restore": {"from": from, "replaces": replaces}});
+        let mut action = json!({"restore": {"from": from, "clusterUid": replaces}});
         let backup = database.profile.backup.as_ref();
         let needs_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
         if needs_restart {
@@ -228,13 +229,13 @@ impl Subject {
     fn back_up(&self) -> Result<String> {
         let name = format!("backup-{}", now_milliseconds()?);
         let backup = json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Backup",
-            "metadata": {"name": name}, "spec": {"database": self.database.name},
+            "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseBackup",
+            "metadata": {"name": name}, "spec": {"databaseName": self.database.name},
         });
         self.scene.kubectl.apply(&backup.to_string())?;
         self.scene
             .kubectl
-            .wait_complete("backup", &name, RECOVERY_TIMEOUT)?;
+            .wait_complete("databasebackup", &name, RECOVERY_TIMEOUT)?;
         Ok(name)
     }
 
@@ -243,9 +244,9 @@ impl Subject {
         let digest = application.digest()?;
         ensure!(!digest.trim().is_empty(), "the digest is empty");
         let from = if archives_log(&self.database.profile) {
-            json!({"store": self.store(), "time": jiff::Timestamp::now()})
+            json!({"storeName": self.store(), "targetTime": jiff::Timestamp::now()})
         } else {
-            json!({"store": self.store(), "backup": self.back_up()?})
+            json!({"storeName": self.store(), "backupName": self.back_up()?})
         };
         Ok(RestoreCheck::new(from, digest))
     }

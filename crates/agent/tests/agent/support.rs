@@ -448,6 +448,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         cluster_name: "orders".to_owned(),
         namespace: None,
         hang_timeout_seconds: None,
+        auto_grow_percent: None,
         log_archive: false,
         restoring: false,
         tls: None,

@@ -1,90 +1,93 @@
-//! What hub and sites tell each other of a link.
+//! Link state that the hub and the sites exchange.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An end of a link.
+/// One of the two sides of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Side {
-    /// The one that `spec.source` names.
+    /// The Database in `spec.source`.
     #[default]
     Source,
-    /// The one that `spec.target` names.
+    /// The Database in `spec.target`.
     Target,
 }
 
 impl Side {
-    /// Both, in the order of their [`index`](Self::index).
+    /// Both sides, ordered by [`index`](Self::index).
     pub const BOTH: [Self; 2] = [Self::Source, Self::Target];
 
-    /// Its place in a pair.
+    /// Returns 0 for the source and 1 for the target.
     pub fn index(self) -> usize {
         self as usize
     }
 
-    /// The other one.
+    /// Returns the opposite side.
     #[must_use]
     pub fn other(self) -> Self {
         Self::BOTH[1 - self.index()]
     }
 }
 
-/// Who writes, and what the other does.
+/// The writer and phase that the hub has assigned to a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Decision {
-    /// Its number; only rises.
+    /// Sequence number of the decision. It never decreases.
     pub epoch: u64,
-    /// Whose data counts.
+    /// The side whose data is authoritative.
     pub writer: Side,
-    /// What goes on.
+    /// Phase of the link.
     pub phase: Phase,
-    /// When it was made.
+    /// Time at which the hub made the decision.
     #[schemars(length(max = 40))]
-    pub since: Time,
+    pub start_time: Time,
 }
 
-/// What goes on in a link.
+/// Lifecycle phase of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
-    /// Both are looked at, and nothing is changed.
+    /// Both Databases are being validated. No data is changed.
     Proposed,
-    /// The other's data is replaced by a copy of the writer's.
+    /// The mirror's data is being replaced with a copy of the writer's data.
     Seeding,
-    /// The other follows the writer.
+    /// The mirror replicates from the writer.
     Mirroring,
-    /// The writer is fenced, until the other has all its data.
+    /// The writer is fenced until the mirror has received all data.
     Switching,
-    /// The writer was forced. The other is fenced, and keeps what it has.
+    /// A failover was forced. The previous writer is fenced once it is reachable, and keeps its
+    /// data.
     Forced,
-    /// Both take writes, as a Stretch or as Peers.
+    /// Both sides accept writes (Stretch or Peer).
     Joined,
-    /// The link is deleted. A mirror or a guest is fenced.
+    /// The link was deleted. A mirror or a stretch target stays fenced until it is promoted.
     Ended,
 }
 
-/// Who an end is. It never changes.
+/// Immutable identity of a linked Database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
-    /// UID of its cluster.
+    /// UID of the database cluster.
     #[schemars(length(max = 64))]
     pub cluster_uid: String,
-    /// Its X25519 key for this link, in base64.
+    /// Base64-encoded X25519 public key of the Database for this link.
     #[schemars(length(max = 44))]
     pub public_key: String,
 }
 
-/// How far a mirror is behind.
+/// Replication lag.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Lag {
-    /// In time.
+    /// Lag in seconds, if the engine reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
-    /// In `unit`.
+    /// Lag measured in `unit`, if the engine reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<u64>,
-    /// What the type counts, e.g. bytes.
+    /// Engine-specific unit of `amount`, for example bytes.
     pub unit: String,
 }
 

@@ -1,4 +1,4 @@
-//! `LinkGrant`: the word of a Database's owner.
+//! `LinkGrant`: an owner's permission to link a Database.
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -6,52 +6,63 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 
-/// With whom, and for what.
+/// The Database, its peer and the permitted directions of replication.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
-    version = "v1alpha1",
+    version = "v1beta1",
     kind = "LinkGrant",
     plural = "linkgrants",
     category = "backlot",
     namespaced,
     derive = "PartialEq",
-    doc = "Lets the Database of the same name be linked with one other. Without it no data leaves or arrives.",
+    doc = "Allows a Database to be linked with one peer. No data is sent or received without a \
+           grant. If several grants name the same Database and peer, only the oldest applies.",
+    selectable = ".spec.databaseName",
+    printcolumn(name = "Database", type_ = "string", json_path = ".spec.databaseName"),
     printcolumn(name = "Site", type_ = "string", json_path = ".spec.peer.site"),
     printcolumn(name = "Peer", type_ = "string", json_path = ".spec.peer.name"),
     printcolumn(name = "Send", type_ = "boolean", json_path = ".spec.send"),
     printcolumn(name = "Receive", type_ = "boolean", json_path = ".spec.receive")
 )]
+#[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.send || self.receive").message("spec: set send, receive or both; to allow nothing, delete the grant"),
-    validation = Rule::new("!self.send || has(self.door)").message("spec.door: say how the peer gets here, e.g. {type: NodePort}")
+    validation = Rule::new("self.databaseName == oldSelf.databaseName").message("spec.databaseName is immutable"),
+    validation = Rule::new("self.send || self.receive").message("spec.send or spec.receive must be true. To revoke all access, delete the grant"),
+    validation = Rule::new("!self.send || has(self.endpoint)").message("spec.endpoint is required when spec.send is true, for example {type: NodePort}")
 )]
 pub struct LinkGrantSpec {
-    /// The other Database.
+    /// Name of the Database in this namespace that may be linked. Immutable.
+    #[schemars(length(min = 1, max = 63))]
+    pub database_name: String,
+    /// The Database on the other side of the link.
     pub peer: Address,
-    /// Whether the peer may copy this Database's data.
+    /// Allows the peer to copy this Database's data, which can include password hashes. Defaults to
+    /// false.
     #[serde(default)]
     pub send: bool,
-    /// Whether the link may stop this Database's writes, and replace its data by the peer's.
+    /// Allows the link to replace this Database's data with the peer's data and to block its
+    /// writes. Defaults to false.
     #[serde(default)]
     pub receive: bool,
-    /// How the peer gets here; needed with send.
+    /// The endpoint to which the peer connects. Required if `send` is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub door: Option<Door>,
+    pub endpoint: Option<LinkEndpoint>,
 }
 
-/// The way to the members' agents, which let in the peer alone.
+/// A replication endpoint. It uses mutual TLS and accepts only the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Door {
-    /// What leads there.
+pub struct LinkEndpoint {
+    /// How the endpoint is exposed.
     #[serde(rename = "type")]
-    pub kind: DoorType,
-    /// Who gets through a load balancer, e.g. 10.0.0.0/8.
+    pub kind: LinkEndpointType,
+    /// CIDR ranges that may connect through the load balancer, for example 10.0.0.0/8.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(max = 43)))]
     pub source_ranges: Vec<String>,
-    /// Where the peer connects, as host or host:port, if not where the type says.
+    /// Addresses to advertise to the peer, as `host` or `host:port`. By default they are derived
+    /// from `type`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 9),
@@ -63,15 +74,16 @@ pub struct Door {
     pub addresses: Vec<String>,
 }
 
-/// What leads to a door.
+/// How a replication endpoint is exposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum DoorType {
-    /// A load balancer, at its address.
+pub enum LinkEndpointType {
+    /// The peer connects to the address of a load balancer.
     LoadBalancer,
-    /// The nodes, by a name of external-dns.
+    /// The peer connects to a node port, using a name that external-dns publishes.
     NodePort,
-    /// The members themselves, where pods' addresses are routed between the sites.
+    /// The peer connects directly to the pods. Pod IPs must be routable between the sites.
     PodAddress,
-    /// A Service: within one cluster, or for a mesh, a proxy or multi-cluster Services to carry further.
+    /// The peer connects to a Service, either in the same Kubernetes cluster or through a mesh, a
+    /// proxy or multi-cluster Services.
     ClusterIP,
 }

@@ -1,13 +1,14 @@
-//! Links between Databases (docs/links.md): a person writes the [`DatabaseLink`] at the hub, each owner a [`LinkGrant`], and the
-//! hub a [`LinkHalf`] at each site.
+//! Links between Databases (docs/links.md). A user creates a [`DatabaseLink`] in the hub cluster,
+//! each Database owner creates a [`LinkGrant`], and the hub creates a [`LocalDatabaseLink`] at each
+//! site.
 
+mod database_link;
 mod decision;
 mod grant;
-mod half;
-mod whole;
+mod local;
 
 pub use backlot_standard::link::{Family, Flow, LinkRole};
+pub use database_link::{DataLossConfirmation, DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus};
 pub use decision::{Decision, Identity, Lag, Phase, Side};
-pub use grant::{Door, DoorType, LinkGrant, LinkGrantSpec};
-pub use half::{LinkHalf, LinkHalfSpec, LinkHalfStatus, Linked};
-pub use whole::{DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus};
+pub use grant::{LinkEndpoint, LinkEndpointType, LinkGrant, LinkGrantSpec};
+pub use local::{Linked, LocalDatabaseLink, LocalDatabaseLinkSpec, LocalDatabaseLinkStatus};

@@ -1,7 +1,7 @@
 //! Accounts (SPEC §5.8). Each refusal stands beside a success of the same workload, so that it is not the machine's.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::Account;
+use backlot_api::DatabaseAccount;
 use backlot_standard::accounts::{Access, Grant, GrantKind};
 use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
@@ -46,29 +46,29 @@ struct User<'a> {
 
 impl<'a> User<'a> {
     fn create(kit: &'a Kit, name: &'static str) -> Result<Self> {
-        let account: Account = serde_json::from_value(json!({
-            "apiVersion": "backlot.dev/v1alpha1", "kind": "Account", "metadata": {"name": name, "namespace": NAMESPACE},
-            "spec": {"database": NAME, "grants": grants(&kit.claims, Access::Write)},
+        let account: DatabaseAccount = serde_json::from_value(json!({
+            "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": name, "namespace": NAMESPACE},
+            "spec": {"databaseName": NAME, "grants": grants(&kit.claims, Access::Write)},
         }))?;
         let created = kit.world.server.create(&account);
         created.map_err(|refused| anyhow!("{refused}"))?;
         Ok(Self { kit, name })
     }
 
-    fn get(&self) -> Option<Account> {
+    fn get(&self) -> Option<DatabaseAccount> {
         self.kit.world.server.get(NAMESPACE, self.name)
     }
 
-    fn edit(&self, change: impl Fn(&mut Account)) -> Result<()> {
+    fn edit(&self, change: impl Fn(&mut DatabaseAccount)) -> Result<()> {
         self.kit.edit_named(self.name, change)
     }
 
     /// Waits until it is Ready with these words, and answers what its binding has then.
     fn ready(&self, words: &str) -> Result<Client> {
         let mut said = String::new();
-        let what = format!("Account {} {words}", self.name);
+        let what = format!("DatabaseAccount {} {words}", self.name);
         let waited = self.kit.wait(&what, self.kit.patience, || {
-            let account = self.get().context("the Account is gone")?;
+            let account = self.get().context("the DatabaseAccount is gone")?;
             let mut conditions = account.status.iter().flat_map(|it| &it.conditions);
             let ready = conditions.find(|it| it.observed_generation == account.metadata.generation);
             said = ready.map(|it| it.message.clone()).unwrap_or_default();
@@ -76,11 +76,11 @@ impl<'a> User<'a> {
                 .filter(|it| it.status == "True" && said.contains(words))
                 .map(drop))
         });
-        waited.with_context(|| format!("the Account says: {said}"))?;
+        waited.with_context(|| format!("the DatabaseAccount says: {said}"))?;
         let secret = self.get().and_then(|it| it.status?.binding);
         let mut binding = self
             .kit
-            .entries(&secret.context("the Account names no binding")?.name)?;
+            .entries(&secret.context("the DatabaseAccount names no binding")?.name)?;
         Ok(Client {
             authority: binding.remove(AUTHORITIES),
             user: binding.remove("username"),
@@ -109,10 +109,10 @@ impl<'a> User<'a> {
             .kit
             .world
             .server
-            .delete::<Account>(NAMESPACE, self.name, None);
+            .delete::<DatabaseAccount>(NAMESPACE, self.name, None);
         deleted.map_err(|refused| anyhow!("{refused}"))?;
         self.kit
-            .wait("the Account is deleted", self.kit.patience, || {
+            .wait("the DatabaseAccount is deleted", self.kit.patience, || {
                 Ok(self.get().is_none().then_some(()))
             })
     }

@@ -6,7 +6,7 @@ use std::thread::{self, sleep};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backlot_api::Backup;
+use backlot_api::DatabaseBackup;
 use backlot_mover::member::{Input, Member, NotDone};
 use backlot_standard::backup::{Method, Scope, SetOutput};
 use backlot_standard::refusal::Refusal;
@@ -195,9 +195,9 @@ fn params(kit: &Kit) -> Result<Value> {
 fn order(kit: &Kit) -> Result<String> {
     kit.make_store()?;
     let name = format!("backup-{:08x}", rand::random::<u32>());
-    let backup: Backup = serde_json::from_value(json!({
+    let backup: DatabaseBackup = serde_json::from_value(json!({
         "metadata": {"name": name, "namespace": NAMESPACE},
-        "spec": {"database": NAME, "store": STORE},
+        "spec": {"databaseName": NAME, "storeName": STORE},
     }))?;
     let made = kit.world.server.create(&backup);
     made.map(|_| name).map_err(|refused| anyhow!("{refused}"))
@@ -209,7 +209,7 @@ fn holds(conditions: &[Condition], kind: &str) -> bool {
 
 fn complete(kit: &Kit, backup: &str) -> Result<()> {
     kit.move_until("the backup is complete", || {
-        let backup: Option<Backup> = kit.world.server.get(NAMESPACE, backup);
+        let backup: Option<DatabaseBackup> = kit.world.server.get(NAMESPACE, backup);
         let status = backup.and_then(|backup| backup.status);
         status.is_some_and(|status| holds(&status.conditions, "Complete"))
     })
@@ -260,8 +260,8 @@ fn whole(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
 fn replace(kit: &Kit, backup: &str, members: u32) -> Result<()> {
     kit.delete()?;
     kit.create_with(&json!({
-        "class": NAME, "members": members, "deletionPolicy": "Delete",
-        "restoreFrom": {"store": STORE, "database": NAME, "backup": backup},
+        "className": NAME, "members": members, "deletionPolicy": "Delete",
+        "restoreFrom": {"storeName": STORE, "databaseName": NAME, "backupName": backup},
     }))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
+use backlot_api::database::ComponentOverride;
 use backlot_standard::manifest::Component;
 use backlot_standard::verb::Verb;
 use kube::ResourceExt as _;
@@ -78,12 +79,15 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
         .collect();
     for (component, members) in leaves.iter().flat_map(|name| [(name, 0), (name, 1)]) {
         kit.edit(|database| {
-            database
-                .spec
-                .components
-                .entry(component.clone())
-                .or_default()
-                .members = Some(members);
+            let overrides = &mut database.spec.components;
+            match overrides.iter_mut().find(|it| it.name == *component) {
+                Some(existing) => existing.members = Some(members),
+                None => overrides.push(ComponentOverride {
+                    name: component.clone(),
+                    members: Some(members),
+                    ..ComponentOverride::default()
+                }),
+            }
         })?;
         let left = if members == 0 { all - 1 } else { all };
         kit.wait_ready(left)

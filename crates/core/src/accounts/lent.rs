@@ -2,8 +2,9 @@
 //!
 //! Invariant: only a Secret whose labels name the Account is read or written, so that no Account gets at what its author may not.
 
-use backlot_api::Account;
+use backlot_api::DatabaseAccount;
 use backlot_api::Reason;
+use backlot_api::account::PasswordSecretRef;
 use backlot_api::labels::{ACCOUNT, ACCOUNT_NAMESPACE, MANAGED_BY, MANAGED_BY_VALUE};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -14,7 +15,9 @@ use crate::build::Object;
 use crate::reason::{Refusal, refuse};
 use crate::snapshot::{entry, label};
 
-const PASSWORD: &str = "password";
+/// Limits the memory that one Secret can occupy in the cache.
+const MAX_KEYS: usize = 16;
+const SHORTEST: usize = 16;
 const LONGEST: usize = 128;
 
 /// Leaves of such a Secret what is read.
@@ -33,16 +36,17 @@ pub fn slim_lent(secret: &mut Secret) {
         return veil(secret);
     }
     let data = secret.data.get_or_insert_default();
-    data.retain(|key, _| key == PASSWORD);
-    // With a line break, and one more by which it is too long.
-    for value in data.values_mut() {
-        value.0 = value.0.iter().take(LONGEST + 2).copied().collect();
-    }
+    // Any key may be referenced. Keep those that can hold a password and a trailing newline.
+    *data = std::mem::take(data)
+        .into_iter()
+        .filter(|(_, value)| (SHORTEST..=LONGEST + 1).contains(&value.0.len()))
+        .take(MAX_KEYS)
+        .collect();
 }
 
 fn find<'a>(
     facts: &Facts<'a>,
-    account: &Account,
+    account: &DatabaseAccount,
     namespace: &str,
     name: &str,
 ) -> Option<&'a Secret> {
@@ -61,14 +65,17 @@ fn find<'a>(
 }
 
 /// The password that a person has chosen, if any. Its characters need an escape in no URI and no engine's files.
-pub(super) fn password(facts: &Facts<'_>, account: &Account) -> Result<Option<String>, Refusal> {
-    let Some(name) = &account.spec.password_secret else {
+pub(super) fn password(
+    facts: &Facts<'_>,
+    account: &DatabaseAccount,
+) -> Result<Option<String>, Refusal> {
+    let Some(PasswordSecretRef { name, key }) = &account.spec.password_secret_ref else {
         return Ok(None);
     };
     let refused = |why: String| {
         refuse(
             Reason::InvalidPassword,
-            format!("spec.passwordSecret: {why}"),
+            format!("spec.passwordSecretRef: {why}"),
         )
     };
     let secret = find(
@@ -83,22 +90,22 @@ pub(super) fn password(facts: &Facts<'_>, account: &Account) -> Result<Option<St
             account.name_any()
         ))
     })?;
-    let given = entry(secret, PASSWORD).unwrap_or_default();
+    let given = entry(secret, key).unwrap_or_default();
     let given = given.strip_suffix(b"\n").unwrap_or(given);
-    let is_fit = (16..=LONGEST).contains(&given.len())
+    let is_fit = (SHORTEST..=LONGEST).contains(&given.len())
         && given[0].is_ascii_alphanumeric()
         && given
             .iter()
             .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(it));
     is_fit.then(|| Some(String::from_utf8_lossy(given).into_owned())).ok_or_else(|| {
-        refused(format!("the key {PASSWORD} of Secret {name} must have 16 to {LONGEST} letters and digits, after the first also - _ ."))
+        refused(format!("the key {key} of Secret {name} must have {SHORTEST} to {LONGEST} letters and digits, after the first also - _ . Use a Secret with at most {MAX_KEYS} keys"))
     })
 }
 
 /// Plans the copies of a binding; answers what the first that is not as it should be waits for.
 pub(super) fn copy(
     facts: &Facts<'_>,
-    account: &Account,
+    account: &DatabaseAccount,
     binding: &Object,
     copies: &mut Vec<Object>,
 ) -> Option<Refusal> {

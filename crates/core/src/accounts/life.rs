@@ -1,6 +1,6 @@
 //! One account: entered, confirmed, given new passwords, dropped.
 
-use backlot_api::Account;
+use backlot_api::DatabaseAccount;
 use backlot_api::Reason;
 use backlot_standard::accounts::Accounts;
 use backlot_standard::status::EnginePhase;
@@ -20,7 +20,7 @@ const MOST: usize = 100;
 /// Moves an account's entry on; `is_bound`: its binding is as the entry says. Answers what its condition says: that all is well, or why not.
 pub(super) fn advance(
     facts: &Facts<'_>,
-    (account, is_bound): (&Account, bool),
+    (account, is_bound): (&DatabaseAccount, bool),
     ledger: &mut Ledger,
     due: &mut Option<Timestamp>,
 ) -> Result<String, Refusal> {
@@ -124,15 +124,18 @@ fn rotate(
 }
 
 /// The Database, if it can have accounts now.
-fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a Accounts), Refusal> {
-    let name = &account.spec.database;
+fn host<'a>(
+    facts: &Facts<'a>,
+    account: &DatabaseAccount,
+) -> Result<(&'a Snapshot, &'a Accounts), Refusal> {
+    let name = &account.spec.database_name;
     let snapshot = facts
         .snapshot
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let snapshot = snapshot.ok_or_else(|| {
         refuse(
             Reason::DatabaseNotFound,
-            format!("spec.database: there is no Database {name} in this namespace"),
+            format!("spec.databaseName: there is no Database {name} in this namespace"),
         )
     })?;
     let waits = || {
@@ -148,7 +151,7 @@ fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a A
     let manifest = &wanted.manifest;
     let offer = manifest.accounts.as_ref().ok_or_else(|| {
         let (engine, version) = (&manifest.engine, &manifest.version);
-        refuse(Reason::Unsupported, format!("spec.database: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
+        refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
     })?;
     if origin::is_closed(&snapshot.database, manifest) {
         return Err(waits());
@@ -157,7 +160,11 @@ fn host<'a>(facts: &Facts<'a>, account: &Account) -> Result<(&'a Snapshot, &'a A
 }
 
 /// Whether a spec can be entered. While it cannot, the user stays as it was.
-fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedule, Refusal> {
+fn check(
+    account: &DatabaseAccount,
+    offer: &Accounts,
+    ledger: &Ledger,
+) -> Result<Schedule, Refusal> {
     let (refused, username) = (
         |why: String| refuse(Reason::InvalidAccount, format!("spec.{why}")),
         account.username(),
@@ -168,13 +175,13 @@ fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedul
     match ledger.0.get(&username) {
         Some(other) if other.account != account.name_any() => {
             return Err(refused(format!(
-                "username: Account {} has `{username}`. Choose another name",
+                "username: DatabaseAccount {} has `{username}`. Choose another name",
                 other.account
             )));
         }
         None if ledger.0.len() >= MOST => {
             return Err(refused(format!(
-                "database: it has {MOST} accounts, which is the most. Delete one"
+                "databaseName: it has {MOST} accounts, which is the most. Delete one"
             )));
         }
         _ => {}
@@ -185,11 +192,11 @@ fn check(account: &Account, offer: &Accounts, ledger: &Ledger) -> Result<Schedul
             .map_err(|why| refused(format!("grants[{index}].{why}")))?;
     }
     let rotation = &account.spec.rotation;
-    if account.spec.password_secret.is_some()
-        && (rotation.every.is_some() || rotation.request_id.is_some())
+    if account.spec.password_secret_ref.is_some()
+        && (rotation.interval.is_some() || rotation.request_id.is_some())
     {
         return Err(refused(
-            "rotation: with passwordSecret it takes only overlap. Change the Secret to rotate"
+            "rotation: with passwordSecretRef it takes only overlap. Change the Secret to rotate"
                 .to_owned(),
         ));
     }

@@ -8,7 +8,7 @@ mod life;
 
 use backlot_api::Reason;
 use backlot_api::database::BindingReference;
-use backlot_api::{Account, AccountStatus, Shared, labels};
+use backlot_api::{DatabaseAccount, DatabaseAccountStatus, Shared, labels};
 use backlot_standard::accounts::Overlap;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -35,7 +35,7 @@ pub struct Facts<'a> {
     /// What its members follow, if anything.
     pub wanted: Option<&'a Wanted>,
     /// All Accounts that name it.
-    pub accounts: &'a [Shared<Account>],
+    pub accounts: &'a [Shared<DatabaseAccount>],
     /// Secrets with its label; those of Accounts as [`veil`] leaves them.
     pub secrets: &'a [Shared<Secret>],
     /// Secrets of any namespace that are lent to these Accounts, as [`slim_lent`] leaves them.
@@ -52,9 +52,9 @@ pub struct Step {
     /// Merge patches of Secrets in other namespaces.
     pub copies: Vec<Object>,
     /// Accounts with the finalizers that they are to have.
-    pub finalizers: Vec<Account>,
+    pub finalizers: Vec<DatabaseAccount>,
     /// Accounts with the status that they are to have.
-    pub statuses: Vec<Account>,
+    pub statuses: Vec<DatabaseAccount>,
     /// Names of the Accounts whose ledger entry this step changes.
     pub changed_entries: Vec<String>,
     /// When something is to be done although nothing happens.
@@ -133,7 +133,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
 
 /// Nothing is done but to say why.
 fn tell_all(facts: &Facts<'_>, why: &Refusal) -> Step {
-    let told = |it: &Shared<Account>| {
+    let told = |it: &Shared<DatabaseAccount>| {
         with_status(
             facts,
             it,
@@ -147,7 +147,7 @@ fn tell_all(facts: &Facts<'_>, why: &Refusal) -> Step {
     }
 }
 
-fn with_finalizer(account: &Account, has_it: bool) -> Account {
+fn with_finalizer(account: &DatabaseAccount, has_it: bool) -> DatabaseAccount {
     let mut account = account.clone();
     account
         .finalizers_mut()
@@ -158,12 +158,12 @@ fn with_finalizer(account: &Account, has_it: bool) -> Account {
     account
 }
 
-fn secret_name(account: &Account) -> String {
+fn secret_name(account: &DatabaseAccount) -> String {
     account.name_any() + names::ACCOUNT_ENDING
 }
 
 /// An Account's binding, once a password is confirmed.
-fn binding(facts: &Facts<'_>, account: &Account, entry: &Entry) -> Option<Object> {
+fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Option<Object> {
     let (snapshot, wanted, password) = (facts.snapshot?, facts.wanted?, entry.current.as_ref()?);
     let granted = entry
         .grants
@@ -220,11 +220,11 @@ pub fn veil(secret: &mut Secret) {
 /// The Account with another status, if it needs one.
 fn told(
     facts: &Facts<'_>,
-    account: &Account,
+    account: &DatabaseAccount,
     entry: Option<&Entry>,
     outcome: Result<String, Refusal>,
     is_bound: bool,
-) -> Option<Account> {
+) -> Option<DatabaseAccount> {
     let name = secret_name(account);
     let unbound = || {
         refuse(
@@ -233,30 +233,30 @@ fn told(
         )
     };
     let outcome = outcome.and_then(|it| is_bound.then_some(it).ok_or_else(unbound));
-    let status = AccountStatus {
+    let status = DatabaseAccountStatus {
         binding: entry
             .and_then(|it| it.current.as_ref())
             .map(|_| BindingReference { name }),
-        password_since: entry.and_then(|it| it.since).map(Time),
-        ..AccountStatus::default()
+        password_change_time: entry.and_then(|it| it.since).map(Time),
+        ..DatabaseAccountStatus::default()
     };
     with_status(facts, account, status, outcome)
 }
 
 fn with_status(
     facts: &Facts<'_>,
-    account: &Account,
-    rest: AccountStatus,
+    account: &DatabaseAccount,
+    rest: DatabaseAccountStatus,
     outcome: Result<String, Refusal>,
-) -> Option<Account> {
+) -> Option<DatabaseAccount> {
     let before = account.status.as_ref().map_or(&[][..], |it| &it.conditions);
     let generation = account.metadata.generation;
-    let new = AccountStatus {
+    let new = DatabaseAccountStatus {
         observed_generation: generation,
         conditions: ready(outcome, before, generation, facts.now),
         ..rest
     };
-    (account.status.as_ref() != Some(&new)).then(|| Account {
+    (account.status.as_ref() != Some(&new)).then(|| DatabaseAccount {
         status: Some(new),
         ..account.clone()
     })

@@ -30,7 +30,7 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
         let why = "this Database's leader cannot be chosen: its engine decides, or it was made without elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
-    if let (Some(from), Some(to)) = (&step.status.from, &step.status.to) {
+    if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {
         // Who was to lead may have died meanwhile; without a wish another one is as good.
         let is_done = leader == *to || (switchover.to.is_none() && leader != *from);
         if is_done {
@@ -65,7 +65,7 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
     match successor(group, &leader, switchover.to.as_deref()) {
         Ok(to) => {
             let message = format!("{leader} is to hand over to {to}");
-            (step.status.from, step.status.to) = (Some(leader), Some(to));
+            (step.status.previous_leader, step.status.target_leader) = (Some(leader), Some(to));
             step.status.epoch = Some(group.record.epoch);
             Waits(Reason::SwitchingOver, message)
         }
@@ -117,7 +117,7 @@ pub(super) fn recover_quorum(
         return force_leader(group, member, recovery, step);
     }
     if has_majority(group) {
-        return match (group.acting_leader(), &step.status.to) {
+        return match (group.acting_leader(), step.status.surviving_members.first()) {
             (None, _) => Waits(
                 Reason::Electing,
                 "a majority is left, which elects a leader by itself".to_owned(),
@@ -136,7 +136,7 @@ pub(super) fn recover_quorum(
         Err(course) => return course,
     };
     let who = left.join(", ");
-    if step.status.to.is_some() {
+    if !step.status.surviving_members.is_empty() {
         let ask = |member: &&str| Request {
             id: None,
             member: (*member).to_owned(),
@@ -147,7 +147,7 @@ pub(super) fn recover_quorum(
         };
         step.requests = left.iter().map(ask).collect();
     }
-    step.status.to = Some(who.clone());
+    step.status.surviving_members = left.iter().map(|it| (*it).to_owned()).collect();
     Waits(
         Reason::Recovering,
         format!("{who} will elect a leader without the others"),
@@ -162,7 +162,7 @@ fn force_leader(
     step: &mut Step,
 ) -> Course {
     if recovery.cluster_uid.as_ref() != Some(&group.wanted.cluster_uid) {
-        let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the Operation is meant for this Database";
+        let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the DatabaseOperation is meant for this Database";
         return Refused(Reason::ClusterUidMismatch, why.to_owned());
     }
     let members = &group.record.members;
@@ -176,7 +176,7 @@ fn force_leader(
         return Refused(Reason::MemberNotFound, why);
     }
     match group.acting_leader() {
-        Some(leader) if leader == member && step.status.to.is_some() => {
+        Some(leader) if leader == member && step.status.target_leader.is_some() => {
             return Complete(format!(
                 "{member} is the leader; the other members copy its data"
             ));
@@ -208,7 +208,7 @@ fn force_leader(
             Ok(term) => step.status.epoch = Some(term),
             Err(course) => return course,
         }
-        step.status.to = Some(member.to_owned());
+        step.status.target_leader = Some(member.to_owned());
     }
     Waits(
         Reason::Recovering,
@@ -228,18 +228,18 @@ fn term_to_replace(
         .fold(group.record.epoch, u64::max);
     let now = group.snapshot.now;
     let limit = ELECTION_SECONDS + group.record.lease_milliseconds.unwrap_or_default() / 1000;
-    let since = step.status.electing_since.as_ref();
+    let since = step.status.election_start_time.as_ref();
     let waited = since.map(|since| now.duration_since(since.0).as_secs().unsigned_abs());
     // Failed promotions raise the term during the wait. A successful one ends the Operation.
     let is_same_wait = waited.is_some_and(|seconds| seconds < 2 * limit);
     if recovery.epoch != Some(term) && !is_same_wait {
         let why = format!(
-            "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new Operation"
+            "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new DatabaseOperation"
         );
         return Err(Refused(Reason::StaleEpoch, why));
     }
     if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
-        step.status.electing_since.get_or_insert(Time(now));
+        step.status.election_start_time.get_or_insert(Time(now));
         let why = format!(
             "a majority is running, and has {limit} seconds to elect a leader without data loss"
         );
@@ -302,7 +302,7 @@ fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>
         format!(
             "{silent} is there, and its engine does not run: see the Database's conditions. Repair it; or, to \
              give up what only it has, delete its claim and its pod. To continue from the data of one member, \
-             create an Operation with spec.recoverQuorum.member"
+             create a DatabaseOperation with spec.recoverQuorum.member"
         )
     } else {
         format!(

@@ -20,10 +20,8 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
     let Some(task) = offered.iter().find(|task| task.name == name) else {
         return no_such_task(name, offered);
     };
-    let mut members: Vec<_> = group
-        .record
-        .members
-        .iter()
+    let records = group.record.members.iter();
+    let mut members: Vec<_> = records
         .filter(|it| it.state == MemberState::Joined)
         .map(|it| &it.name)
         .collect();
@@ -38,14 +36,17 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
                 .is_some_and(|leader| leader != *member)
     };
     if let Some(member) = status
-        .to
+        .current_member
         .clone()
         .filter(|member| members.contains(&member) && !is_deposed(member))
     {
         let id = format!("maintain/{uid}/{member}");
         let report = group.operation_report(&member, &id);
         match report.map(|report| (report, report.state)) {
-            Some((_, OperationState::Done)) => status.done.extend(status.to.take()),
+            Some((_, OperationState::Done)) => {
+                let finished = status.current_member.take();
+                status.completed_members.extend(finished);
+            }
             Some((report, OperationState::Failed)) => {
                 return Refused(
                     Reason::TaskFailed,
@@ -56,7 +57,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
                 let message = format!(
                     "{member} is at {name}{}; {} done",
                     how_far(report),
-                    status.done.len()
+                    status.completed_members.len()
                 );
                 step.requests
                     .extend(report.is_none().then(|| request(id, member, name)));
@@ -66,10 +67,15 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
     }
     let mut open = members
         .iter()
-        .filter(|member| !status.done.contains(member));
-    let next = open.next().filter(|_| !is_once || status.done.is_empty());
-    if next.is_none() && !status.done.is_empty() {
-        return Complete(format!("{name} was done on {}", status.done.join(", ")));
+        .filter(|member| !status.completed_members.contains(member));
+    let next = open
+        .next()
+        .filter(|_| !is_once || status.completed_members.is_empty());
+    if next.is_none() && !status.completed_members.is_empty() {
+        return Complete(format!(
+            "{name} was done on {}",
+            status.completed_members.join(", ")
+        ));
     }
     if let Some(sick) = members.iter().find(|member| !group.is_healthy(member)) {
         return Waits(
@@ -85,7 +91,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
             "members change; they go first".to_owned(),
         );
     };
-    status.to = Some((*next).clone());
+    status.current_member = Some((*next).clone());
     Waits(Reason::Maintaining, format!("{next} is next"))
 }
 

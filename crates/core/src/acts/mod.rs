@@ -1,4 +1,4 @@
-//! One-shot acts that people ask for by an [`Operation`]. What is asked for is compared with what is there, so
+//! One-shot acts that people ask for by a [`DatabaseOperation`]. What is asked for is compared with what is there, so
 //! an act may be decided, asked for and answered any number of times. Here: the queue, deadlines, cancelling, request ids.
 
 mod leadership;
@@ -7,8 +7,8 @@ mod rebuild;
 mod restart;
 
 use backlot_api::Reason;
-use backlot_api::database::{DatabaseStatus, TakenRequest};
-use backlot_api::operation::{Operation, OperationSpec, OperationStatus};
+use backlot_api::database::{DatabaseStatus, ProcessedRequest};
+use backlot_api::operation::{DatabaseOperation, DatabaseOperationSpec, DatabaseOperationStatus};
 use backlot_standard::manifest::Leadership;
 use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 
 use crate::conditions::Conditions as _;
 use crate::course::Course::{self, Complete, Refused, Waits};
-use crate::course::conditions;
+use crate::course::update_status;
 use crate::groups::groups;
 use crate::snapshot::{Question, Snapshot};
 use crate::wanted::Wanted;
@@ -38,7 +38,7 @@ pub struct Step {
     /// What must be known first.
     pub questions: Vec<Question>,
     /// The Operation's status.
-    pub status: OperationStatus,
+    pub status: DatabaseOperationStatus,
     /// The Database's status with an order, to be written unless that has changed meanwhile.
     pub order: Option<DatabaseStatus>,
     /// What to ask of members.
@@ -68,7 +68,7 @@ pub struct Facts<'a> {
     /// Its Database, if there is one, and what that wants, if it can be told now.
     pub database: Option<(&'a Snapshot, Option<&'a Wanted>)>,
     /// Operations of its namespace.
-    pub others: &'a [&'a Operation],
+    pub others: &'a [&'a DatabaseOperation],
     /// What members answered last.
     pub trouble: Option<&'a str>,
     /// The time.
@@ -76,7 +76,7 @@ pub struct Facts<'a> {
 }
 
 /// Decides what comes next for an Operation that is not over.
-pub fn step(facts: Facts<'_>, operation: &Operation) -> Step {
+pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
     let mut step = Step {
         status: operation.status.clone().unwrap_or_default(),
         ..Step::default()
@@ -98,13 +98,15 @@ pub fn step(facts: Facts<'_>, operation: &Operation) -> Step {
         .filter(|other| waits_for(operation, other))
         .min_by_key(|other| place(other));
     if said == Reason::Queued && ahead.is_none() {
-        step.status.queued_until = Some(Time(facts.now));
+        step.status.start_time = Some(Time(facts.now));
+    } else if ahead.is_none() && step.status.start_time.is_none() {
+        step.status.start_time = operation.creation_timestamp();
     }
     let course = match (repeated(&stored, operation), ahead) {
         (Some(course), _) => course,
         (None, Some(ahead)) => Waits(
             Reason::Queued,
-            format!("waits for operation/{}", ahead.name_any()),
+            format!("waits for databaseoperation/{}", ahead.name_any()),
         ),
         // What was withdrawn looks like done.
         (None, None) if said == Reason::Cancelling => {
@@ -140,18 +142,17 @@ pub fn step(facts: Facts<'_>, operation: &Operation) -> Step {
         (course, _) => course,
     };
     step.order = (order != stored).then_some(order);
-    let before = std::mem::take(&mut step.status.conditions);
-    step.status.conditions = conditions(course, &before, operation, &Time(facts.now));
+    update_status(&mut step.status, course, operation, &Time(facts.now));
     step
 }
 
-fn place(operation: &Operation) -> (Option<Time>, String) {
+fn place(operation: &DatabaseOperation) -> (Option<Time>, String) {
     (operation.creation_timestamp(), operation.name_any())
 }
 
 /// Restarts and maintenance wait for all that is earlier. What may be their cure does not: rebuilds take their turns by themselves.
-fn waits_for(operation: &Operation, other: &Operation) -> bool {
-    let (own, its): (&OperationSpec, _) = (&operation.spec, &other.spec);
+fn waits_for(operation: &DatabaseOperation, other: &DatabaseOperation) -> bool {
+    let (own, its): (&DatabaseOperationSpec, _) = (&operation.spec, &other.spec);
     let conflicts = own.restart.is_some()
         || own.maintain.is_some()
         || own.switchover.is_some() && its.switchover.is_some();
@@ -160,27 +161,27 @@ fn waits_for(operation: &Operation, other: &Operation) -> bool {
     let has_turn = said.is_some_and(|it| it.reason != Reason::Queued);
     conflicts
         && !has_turn
-        && its.database == own.database
+        && its.database_name == own.database_name
         && !other.is_over()
         && place(other) < place(operation)
 }
 
-fn is_taken(status: &DatabaseStatus, operation: &Operation) -> bool {
+fn is_taken(status: &DatabaseStatus, operation: &DatabaseOperation) -> bool {
     status
-        .requests
+        .processed_requests
         .iter()
         .any(|it| Some(&it.uid) == operation.metadata.uid.as_ref())
 }
 
 /// The end of an Operation whose request another one has made before.
-fn repeated(status: &DatabaseStatus, operation: &Operation) -> Option<Course> {
+fn repeated(status: &DatabaseStatus, operation: &DatabaseOperation) -> Option<Course> {
     let id = operation
         .spec
         .request_id
         .as_ref()
         .filter(|_| !is_taken(status, operation))?;
     let is_known = status
-        .requests
+        .processed_requests
         .iter()
         .any(|it| it.request_id.as_ref() == Some(id));
     is_known.then(|| {
@@ -193,8 +194,8 @@ fn repeated(status: &DatabaseStatus, operation: &Operation) -> Option<Course> {
 /// Why nothing more is begun for it: the reason, unless that is what it waits for, and how it came.
 fn why_it_ends(
     facts: Facts<'_>,
-    operation: &Operation,
-    status: &OperationStatus,
+    operation: &DatabaseOperation,
+    status: &DatabaseOperationStatus,
     is_queued: bool,
 ) -> Option<(Option<Reason>, String)> {
     let spec = &operation.spec;
@@ -213,16 +214,13 @@ fn why_it_ends(
             .is_some_and(|it| is_taken(it, operation));
         restart::is_restarting(snapshot, operation) || spec.rebuild.is_some() && is_ordered
     }) || spec.maintain.is_some()
-        && (status.to.is_some() || !status.done.is_empty());
+        && (status.current_member.is_some() || !status.completed_members.is_empty());
     let limit = if spec.recover_quorum.is_some() || spec.maintain.is_some() {
         LATE_SECONDS
     } else {
         SOON_SECONDS
     };
-    let since = status
-        .queued_until
-        .clone()
-        .or(operation.creation_timestamp())?;
+    let since = status.start_time.as_ref()?;
     let is_late = !has_begun && !is_queued && facts.now.duration_since(since.0).as_secs() > limit;
     is_late.then(|| (None, format!("given up after {limit} seconds")))
 }
@@ -232,7 +230,7 @@ fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted)
     Err(match facts.database {
         None => Waits(
             Reason::DatabaseNotFound,
-            format!("spec.database: there is no {name} in this namespace"),
+            format!("spec.databaseName: there is no {name} in this namespace"),
         ),
         Some((_, None)) => Waits(
             Reason::NotObserved,
@@ -250,12 +248,12 @@ fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted)
 
 fn act(
     facts: Facts<'_>,
-    operation: &Operation,
+    operation: &DatabaseOperation,
     step: &mut Step,
     order: &mut DatabaseStatus,
 ) -> Course {
     let (spec, uid) = (&operation.spec, operation.uid().unwrap_or_default());
-    let (snapshot, wanted) = match active(facts, &spec.database) {
+    let (snapshot, wanted) = match active(facts, &spec.database_name) {
         Ok(database) => database,
         // It would take effect during the next start, before all members are up.
         Err(Waits(Reason::Stopped, why)) if spec.recover_quorum.is_some() => {
@@ -300,10 +298,13 @@ fn act(
         && !matches!(course, Refused(..))
         && (spec.request_id.is_some() || spec.rebuild.is_some())
     {
-        order
-            .requests
-            .drain(..order.requests.len().saturating_sub(REMEMBERED - 1));
-        order.requests.push(TakenRequest {
+        order.processed_requests.drain(
+            ..order
+                .processed_requests
+                .len()
+                .saturating_sub(REMEMBERED - 1),
+        );
+        order.processed_requests.push(ProcessedRequest {
             uid,
             request_id: spec.request_id.clone(),
         });

@@ -18,7 +18,7 @@ pub(super) fn order(
     let has = |members: &[MemberRecord]| members.iter().any(|it| it.name == name && stays(it));
     let group = groups.iter().find(|group| has(&group.record.members));
     let record = order.groups.iter_mut().find(|record| has(&record.members));
-    let Some((group, record)) = group.zip(record).filter(|(_, record)| record.founded) else {
+    let Some((group, record)) = group.zip(record).filter(|(_, record)| record.bootstrapped) else {
         return Refused(
             Reason::MemberNotFound,
             format!("spec.rebuild.member: {name} is no member of a founded cluster"),

@@ -1,8 +1,8 @@
 //! A rolling restart by order.
 
+use backlot_api::DatabaseOperation;
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
-use backlot_api::operation::Operation;
 use kube::ResourceExt;
 
 use crate::cluster::Group;
@@ -11,9 +11,9 @@ use crate::pods;
 use crate::snapshot::Snapshot;
 
 /// Whether the Database has the order of this Operation, or a later one.
-pub(super) fn is_restarting(snapshot: &Snapshot, operation: &Operation) -> bool {
+pub(super) fn is_restarting(snapshot: &Snapshot, operation: &DatabaseOperation) -> bool {
     let status = snapshot.database.status.as_ref();
-    let ordered = status.and_then(|status| status.restart_ordered.as_ref());
+    let ordered = status.and_then(|status| status.restart_request_time.as_ref());
     operation.spec.restart.is_some() && ordered >= operation.metadata.creation_timestamp.as_ref()
 }
 
@@ -21,12 +21,12 @@ pub(super) fn is_restarting(snapshot: &Snapshot, operation: &Operation) -> bool 
 pub(super) fn restart(
     snapshot: &Snapshot,
     groups: &[Group<'_>],
-    operation: &Operation,
+    operation: &DatabaseOperation,
     order: &mut DatabaseStatus,
 ) -> Course {
     let ordered = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
-        order.restart_ordered = ordered;
+        order.restart_request_time = ordered;
         return Waits(Reason::Restarting, "the restart is ordered".to_owned());
     }
     let members = groups
@@ -35,7 +35,7 @@ pub(super) fn restart(
     let is_new = |(group, member): &(&Group<'_>, &MemberRecord)| {
         let runs = snapshot.objects.pod(&member.name).map(pods::revision);
         let revision = group.revisions.iter().find(|it| Some(it.number) == runs);
-        revision.is_some_and(|it| it.restart_ordered >= ordered)
+        revision.is_some_and(|it| it.restart_request_time >= ordered)
     };
     let is_back = |(group, member): (&Group<'_>, &MemberRecord)| {
         group.is_healthy(&member.name) && group.change(ChangeKind::Update, &member.name).is_none()
@@ -64,9 +64,9 @@ pub(super) fn withdraw(order: &mut DatabaseStatus) {
         .iter_mut()
         .flat_map(|group| &mut group.revisions)
     {
-        revision.restart_ordered = revision
-            .restart_ordered
+        revision.restart_request_time = revision
+            .restart_request_time
             .take()
-            .max(order.restart_ordered.clone());
+            .max(order.restart_request_time.clone());
     }
 }

@@ -183,7 +183,7 @@ fn member_labels(wanted: &Wanted, component: &str, shard: u32, ordinal: u32) -> 
 
 pub(crate) fn owner(wanted: &Wanted) -> Value {
     json!([{
-        "apiVersion": "backlot.dev/v1alpha1",
+        "apiVersion": "backlot.dev/v1beta1",
         "kind": "Database",
         "name": wanted.name,
         "uid": wanted.owner_uid,

@@ -3,11 +3,12 @@
 //! a new operator restarts nothing.
 
 use backlot_api::database::{MemberRecord, Placement, Revision, Spread};
+use backlot_api::database_class::PullSecretRef;
 use backlot_api::labels::{
     AGENT, CLUSTER_UID, COMPONENT, INSPECTS, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL,
     REVISION, VERSION,
 };
-use backlot_api::metadata::InheritedMetadata;
+use backlot_api::metadata::{InheritedMetadata, Metadata};
 use backlot_api::{Database, DatabaseImageSpec};
 use backlot_standard::layout::{self, env};
 use backlot_standard::verb::Verb;
@@ -61,9 +62,10 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         cpu_millis,
         cpu_request_millis: _,
         placement,
+        pod_metadata,
         version: _,
         volume_bytes: _,
-        restart_ordered: _,
+        restart_request_time: _,
     } = of.revision;
     let wanted = &Wanted {
         image: image.clone(),
@@ -111,6 +113,7 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         uid: wanted.manifest.security.uid.unwrap_or(DEFAULT_UID),
         pull_secrets: &wanted.pull_secrets,
         placement,
+        pod_metadata,
         inherited: &wanted.inherited_metadata,
     });
     Object::new(Kind::Pod, name, body)
@@ -367,6 +370,7 @@ pub fn inspection_pod(
         uid: DEFAULT_UID,
         pull_secrets,
         placement: &Placement::default(),
+        pod_metadata: &Metadata::default(),
         inherited: &InheritedMetadata::default(),
     });
     Object::new(Kind::Pod, name, body)
@@ -404,13 +408,14 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Plat
         body,
         workload: Workload::Auxiliary,
         uid: image.manifest.security.uid.unwrap_or(DEFAULT_UID),
-        pull_secrets: &image.image_pull_secrets,
+        pull_secrets: &PullSecretRef::names(&image.image_pull_secrets),
         // It runs the members' image, so it needs their kind of node.
         placement: &Placement {
             node_selector: placement.node_selector.clone(),
             tolerations: placement.tolerations.clone(),
             ..Placement::default()
         },
+        pod_metadata: &Metadata::default(),
         inherited: &database.spec.inherited_metadata,
     })
 }

@@ -21,7 +21,7 @@ pub(super) fn order_rebuilds(group: &Group<'_>, next: &mut GroupStatus) {
         let order = group.change(ChangeKind::Rebuild, &member.name);
         match (order, needs_rebuild(group, member)) {
             (None, true) => next.changes.push(Change {
-                since: Some(Time(group.snapshot.now)),
+                start_time: Some(Time(group.snapshot.now)),
                 ..Change::new(ChangeKind::Rebuild, &member.name)
             }),
             (Some(order), false) if is_automatic(order) => next.changes.retain(|it| it != order),
@@ -33,7 +33,7 @@ pub(super) fn order_rebuilds(group: &Group<'_>, next: &mut GroupStatus) {
 /// Whether this is an automatic rebuild whose delay has not passed.
 pub(super) fn is_delayed(group: &Group<'_>, order: &Change) -> bool {
     let is_recent = |since: &Time| group.snapshot.now.duration_since(since.0) < DELAY;
-    is_automatic(order) && order.since.as_ref().is_some_and(is_recent)
+    is_automatic(order) && order.start_time.as_ref().is_some_and(is_recent)
 }
 
 fn is_automatic(order: &Change) -> bool {

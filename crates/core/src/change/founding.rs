@@ -3,7 +3,7 @@
 //! An empty volume alone founds nothing; data that no record explains stops everything.
 
 use backlot_api::Reason;
-use backlot_api::database::{Founder, GroupStatus, MemberRecord};
+use backlot_api::database::{BootstrapMember, GroupStatus, MemberRecord};
 use backlot_standard::manifest::{Elections, Founding, Leadership, StartOrder};
 use backlot_standard::operation::{Act, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
@@ -22,12 +22,12 @@ use crate::{founding_record, names, objects, origin};
 
 /// Chooses the founder, then has it found the group. Busy until the group is founded.
 pub(super) fn found(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
-    if group.record.founded {
+    if group.record.bootstrapped {
         return Progress::Settled;
     }
     let activity = if let Some(root) = group.founding_group() {
         follow(group, next, plan, root)
-    } else if let Some(founder) = &group.record.founder {
+    } else if let Some(founder) = &group.record.bootstrap_member {
         operate(group, next, plan, founder)
     } else {
         match choose(group, next, plan) {
@@ -51,8 +51,8 @@ fn follow(
     root: &GroupStatus,
 ) -> Activity {
     let (title, root_name) = (group.in_words(), &root.component);
-    if root.founded {
-        next.founded = true;
+    if root.bootstrapped {
+        next.bootstrapped = true;
         admit(group, next, plan);
         working(
             Reason::Joining,
@@ -66,7 +66,7 @@ fn follow(
     }
 }
 
-fn name_founder(group: &Group<'_>, next: &mut GroupStatus, founder: Founder) {
+fn name_founder(group: &Group<'_>, next: &mut GroupStatus, founder: BootstrapMember) {
     if group.wanted.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
     {
@@ -77,11 +77,15 @@ fn name_founder(group: &Group<'_>, next: &mut GroupStatus, founder: Founder) {
             .members_elect()
             .then_some(group.wanted.failover.lease_milliseconds());
     }
-    next.founder = Some(founder);
+    next.bootstrap_member = Some(founder);
 }
 
 /// The member that is to found, or why nobody is named yet.
-fn choose(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Result<Founder, Activity> {
+fn choose(
+    group: &Group<'_>,
+    next: &GroupStatus,
+    plan: &mut Plan,
+) -> Result<BootstrapMember, Activity> {
     let title = group.in_words();
     if let Some(waits_for) = unfounded_dependency(group) {
         return Err(working(
@@ -135,14 +139,14 @@ pub(super) fn unexplained_data(
             None => has_older_volume(group.snapshot, &group.wanted.manifest, &member.name),
         }
     };
-    let mut victims = victims.iter().filter(|_| !group.record.founded);
+    let mut victims = victims.iter().filter(|_| !group.record.bootstrapped);
     let member = victims.find(may_hold_data)?;
     let why = "its volume may hold data that no record explains".to_owned();
     Some((member.name.clone(), why))
 }
 
 /// The first new member whose volume is known to be empty, and where it is.
-fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option<Founder> {
+fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option<BootstrapMember> {
     let new = next
         .members
         .iter()
@@ -160,7 +164,7 @@ fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option
         (status.data == Some(DataState::Fresh) && has_origin).then_some((&member.name, incarnation))
     })?;
     let zone = zones::of(group, member, plan)?;
-    Some(Founder {
+    Some(BootstrapMember {
         member: member.clone(),
         incarnation,
         zone: Some(zone).filter(|zone| !zone.is_empty()),
@@ -171,7 +175,7 @@ fn operate(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
-    founder: &Founder,
+    founder: &BootstrapMember,
 ) -> Activity {
     let (name, title) = (&founder.member, group.in_words());
     let Some(status) = group.status(name) else {
@@ -202,7 +206,7 @@ fn operate(
     let id = group.founding_id();
     let report = status.operations.iter().find(|report| report.id == id);
     if let Some(report) = report.filter(|report| report.state == OperationState::Done) {
-        next.founded = true;
+        next.bootstrapped = true;
         if let Some(member) = next.members.iter_mut().find(|member| member.name == *name) {
             member.state = MemberState::Joined;
             member.incarnation = Some(incarnation);
@@ -252,7 +256,7 @@ fn awaited_restore(group: &Group<'_>, founder: &MemberStatus) -> Option<Activity
     })
 }
 
-fn is_recorded_on_secret(group: &Group<'_>, founder: &Founder) -> bool {
+fn is_recorded_on_secret(group: &Group<'_>, founder: &BootstrapMember) -> bool {
     founding_record::read(group.snapshot).is_ok_and(|record| {
         let mut groups = record.iter().flat_map(|record| &record.groups);
         groups.any(|known| {
@@ -268,7 +272,7 @@ fn unfounded_dependency(group: &Group<'_>) -> Option<String> {
         let mut own = groups()
             .filter(|group| group.component == component)
             .peekable();
-        own.peek().is_some() && own.all(|group| group.founded)
+        own.peek().is_some() && own.all(|group| group.bootstrapped)
     };
     let is_wanted = |name: &str| {
         let mut components = group.wanted.components.iter();

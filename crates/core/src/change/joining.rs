@@ -2,7 +2,7 @@
 //! takes sets.
 
 use backlot_api::Reason;
-use backlot_api::database::{Change, ChangeKind, Founder, GroupStatus, MemberRecord};
+use backlot_api::database::{BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::{MembershipChange, StartOrder};
 use backlot_standard::operation::{Act, OperationReport, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
@@ -84,7 +84,7 @@ pub(super) fn admit_beside(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
-    founder: &Founder,
+    founder: &BootstrapMember,
 ) {
     let members = next.members.iter_mut();
     for member in
@@ -158,7 +158,7 @@ fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
             member.incarnation = Some(volume.clone());
         }
         next.changes.push(Change {
-            asked: Some(place),
+            executor: Some(place),
             operation: Some(format!("join/{name}/{volume}")),
             ..Change::new(ChangeKind::Join, name)
         });
@@ -176,7 +176,7 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     if member.is_some_and(|member| member.state == MemberState::Joined) {
         return catch_up(group, next, plan, change);
     }
-    let (Some(asked), Some(id)) = (&change.asked, &change.operation) else {
+    let (Some(asked), Some(id)) = (&change.executor, &change.operation) else {
         return forget(next, change);
     };
     let report = group.operation_report(asked, id);
@@ -216,7 +216,7 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     if place != *asked && !is_at_work(group, change) {
         // Recorded first, asked next.
         for known in next.changes.iter_mut().filter(|known| *known == change) {
-            known.asked = Some(place.clone());
+            known.executor = Some(place.clone());
         }
         plan.activities
             .push(working(Reason::Joining, format!("{name} joins")));
@@ -252,7 +252,7 @@ fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: 
 
 /// Whether the member that was asked is at it, or cannot be heard.
 pub(super) fn is_at_work(group: &Group<'_>, change: &Change) -> bool {
-    let (Some(asked), Some(id)) = (&change.asked, &change.operation) else {
+    let (Some(asked), Some(id)) = (&change.executor, &change.operation) else {
         return false;
     };
     match group.snapshot.agents.get(asked) {
@@ -308,7 +308,7 @@ pub(super) fn has_failed(group: &Group<'_>, member: &MemberRecord) -> bool {
     let founding = group.operation_report(name, &group.founding_id());
     let join = group.change(ChangeKind::Join, name);
     let join = join
-        .and_then(|join| group.operation_report(join.asked.as_ref()?, join.operation.as_ref()?));
+        .and_then(|join| group.operation_report(join.executor.as_ref()?, join.operation.as_ref()?));
     let mut reports = founding.into_iter().chain(join);
     member.state != MemberState::Joined
         && reports.any(|report| report.state == OperationState::Failed)

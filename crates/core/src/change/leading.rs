@@ -126,7 +126,7 @@ pub(super) fn note_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mu
 /// write are waited for.
 fn tell_of_promises(group: &Group<'_>, plan: &mut Plan) {
     let leader = group.record.leader.as_deref().unwrap_or_default();
-    let Some(status) = group.status(leader).filter(|_| group.record.founded) else {
+    let Some(status) = group.status(leader).filter(|_| group.record.bootstrapped) else {
         return;
     };
     let members = group.record.members.iter();

@@ -93,7 +93,7 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         if matches!(why, Some(Misplacement::Class(_)))
             && is_empty
             && next
-                .founder
+                .bootstrap_member
                 .as_ref()
                 .is_none_or(|it| it.member != member.name)
         {
@@ -172,7 +172,7 @@ fn why_sick_one_stays(group: &Group<'_>, member: &MemberRecord) -> Option<String
     }
     let mut joins = group
         .changes(ChangeKind::Join)
-        .filter(|it| it.member != member.name && it.asked.is_some());
+        .filter(|it| it.member != member.name && it.executor.is_some());
     let join = joins.next().map(|it| format!("{} joins first", it.member));
     join.or_else(|| removal::why_it_stays(group, member))
 }

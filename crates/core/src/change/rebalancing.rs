@@ -40,7 +40,7 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
     let recorded = group
         .changes(ChangeKind::Rebalance)
         .find(|change| change.operation.as_ref() == Some(&id));
-    let asked = recorded.and_then(|change| change.asked.as_ref());
+    let asked = recorded.and_then(|change| change.executor.as_ref());
     let report = asked.and_then(|asked| group.operation_report(asked, &id));
     if report.is_some_and(|report| report.state == OperationState::Done) {
         next.rebalanced_for = Some(members);
@@ -69,7 +69,7 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
             .retain(|change| change.kind != ChangeKind::Rebalance);
         let place = group.place(Verb::Rebalance, first);
         next.changes.extend(place.map(|place| Change {
-            asked: Some(place.clone()),
+            executor: Some(place.clone()),
             operation: Some(id),
             ..Change::new(ChangeKind::Rebalance, &place)
         }));

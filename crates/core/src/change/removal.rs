@@ -62,7 +62,7 @@ pub(super) fn choose(
     next: &mut GroupStatus,
     surplus: usize,
 ) -> Option<Activity> {
-    if !group.record.founded && group.record.founder.is_some() {
+    if !group.record.bootstrapped && group.record.bootstrap_member.is_some() {
         // The founder may be at work: who goes is decided when it is known what there is.
         return None;
     }
@@ -89,7 +89,7 @@ pub(super) fn choose(
 
 /// Marks a member as leaving, or as gone if it never ran.
 pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, victim: &MemberRecord) {
-    let has_run = group.record.founded && may_have_joined(group, victim);
+    let has_run = group.record.bootstrapped && may_have_joined(group, victim);
     let mut members = next.members.iter_mut();
     let state = if has_run {
         MemberState::Leaving
@@ -209,7 +209,7 @@ pub(super) fn take_back(group: &Group<'_>, next: &mut GroupStatus, wanted: usize
 
 fn has_removed_nobody(group: &Group<'_>, change: &Change) -> bool {
     let Some(report) = report(group, change) else {
-        return change.asked.is_none();
+        return change.executor.is_none();
     };
     // SPEC §7.1: after these the verb has refused or given up; after others nobody knows.
     let is_known = |exit| {
@@ -220,7 +220,7 @@ fn has_removed_nobody(group: &Group<'_>, change: &Change) -> bool {
 }
 
 fn report<'a>(group: &Group<'a>, change: &Change) -> Option<&'a OperationReport> {
-    group.operation_report(change.asked.as_ref()?, change.operation.as_ref()?)
+    group.operation_report(change.executor.as_ref()?, change.operation.as_ref()?)
 }
 
 /// Moves members on that leave or have left. Busy while there are any.
@@ -389,7 +389,8 @@ fn call(
     let recorded = group.change(ChangeKind::Leave, name);
     // A member that never was recorded as joined has no volume on record. Its name may come again, so
     // that the time of its removal tells one from the next.
-    let begun = recorded.and_then(|change| Some(change.since.as_ref()?.0.as_second().to_string()));
+    let begun =
+        recorded.and_then(|change| Some(change.start_time.as_ref()?.0.as_second().to_string()));
     let volume = member.incarnation.clone().or(begun);
     let volume = volume.as_deref().unwrap_or("none");
     let id = match round {
@@ -397,7 +398,7 @@ fn call(
         round => format!("{verb_name}/{name}/{volume}/{round}"),
     };
     let is_recorded = recorded.is_some_and(|change| {
-        change.operation.as_ref() == Some(&id) && change.asked.as_ref() == Some(&place)
+        change.operation.as_ref() == Some(&id) && change.executor.as_ref() == Some(&place)
     });
     let report = recorded.and_then(|change| report(group, change));
     plan.activities.push(match report {
@@ -420,14 +421,14 @@ fn call(
     if recorded.is_some_and(|change| is_at_work(group, change)) {
         return;
     }
-    let since = recorded.and_then(|change| change.since.clone());
+    let since = recorded.and_then(|change| change.start_time.clone());
     next.changes
         .retain(|change| change.kind != ChangeKind::Leave || change.member != *name);
     next.changes.push(Change {
-        asked: Some(place),
+        executor: Some(place),
         operation: Some(id),
         round,
-        since,
+        start_time: since,
         ..Change::new(ChangeKind::Leave, name)
     });
 }

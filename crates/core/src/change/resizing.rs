@@ -112,7 +112,7 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
         plan.writes.push(label(wanted.number));
         return Some(());
     }
-    let since = change.since.as_ref().map(|since| since.0.as_second());
+    let since = change.start_time.as_ref().map(|since| since.0.as_second());
     let is_late =
         since.is_some_and(|since| group.snapshot.now.as_second() > since + PATIENCE_SECONDS);
     let (memory, cpu) = asked.unwrap_or_default();

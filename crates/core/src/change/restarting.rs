@@ -478,7 +478,7 @@ fn begin(facts: &Facts<'_>, next: &mut GroupStatus) -> Activity {
         ChangeKind::Restart
     };
     next.changes.push(Change {
-        asked: status.map(|_| name.clone()),
+        executor: status.map(|_| name.clone()),
         operation: status.map(|status| run_id(name, status)),
         ..Change::new(kind, name)
     });

@@ -74,7 +74,7 @@ pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Opti
     let known = own_and_wanted(group, runs(group, member))
         .or_else(|| own_and_wanted(group, member.revision));
     let is_ordered =
-        known.is_some_and(|(own, wanted)| own.restart_ordered != wanted.restart_ordered);
+        known.is_some_and(|(own, wanted)| own.restart_request_time != wanted.restart_request_time);
     let message = format!(
         "{} waits for the maintenance window, which opens at {opens}",
         member.name

@@ -4,7 +4,7 @@
 //! Invariant: that the point of no return is passed is recorded before `upgrade-step` is asked for.
 
 use backlot_api::Reason;
-use backlot_api::database::{GroupStatus, HeldPlan, MemberRecord, UpgradeRecord};
+use backlot_api::database::{GroupStatus, MemberRecord, PendingPlan, UpgradeRecord};
 use backlot_api::labels;
 use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, line};
 use backlot_standard::operation::{Act, OperationState};
@@ -44,7 +44,7 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
     for (group, next) in groups
         .iter()
         .zip(next)
-        .filter(|(group, _)| group.record.founder.is_some())
+        .filter(|(group, _)| group.record.bootstrap_member.is_some())
     {
         let manifest = &group.wanted.manifest;
         let peers = groups
@@ -62,8 +62,8 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
                 from: from.to_owned(),
                 to: manifest.version.clone(),
                 point_of_no_return: range.map_or(PointOfNoReturn::None, |it| it.point_of_no_return),
-                passed: false,
-                asked: None,
+                point_of_no_return_passed: false,
+                executor: None,
             });
             let message = format!(
                 "members go from {from} to {}, one at a time",
@@ -74,11 +74,16 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
                 message,
             });
         }
-        let Some(upgrade) = next.upgrade.as_mut().filter(|it| !it.passed) else {
+        let Some(upgrade) = next
+            .upgrade
+            .as_mut()
+            .filter(|it| !it.point_of_no_return_passed)
+        else {
             continue;
         };
-        upgrade.passed = has_passed(group.snapshot, upgrade);
-        plan.events.extend(upgrade.passed.then(|| passed(upgrade)));
+        upgrade.point_of_no_return_passed = has_passed(group.snapshot, upgrade);
+        plan.events
+            .extend(upgrade.point_of_no_return_passed.then(|| passed(upgrade)));
     }
 }
 
@@ -105,7 +110,7 @@ pub(crate) fn has_passed(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
     let was_up = |group: &GroupStatus, member: &MemberRecord| {
         is_up(member) || group.changes.iter().all(|it| it.member != member.name)
     };
-    upgrade.passed
+    upgrade.point_of_no_return_passed
         || match upgrade.point_of_no_return {
             PointOfNoReturn::None | PointOfNoReturn::UpgradeStep => false,
             PointOfNoReturn::FirstMember => {
@@ -129,8 +134,9 @@ pub(super) fn upgrade_of<'a>(group: &'a Group<'_>) -> Option<&'a UpgradeRecord> 
 
 /// Why an upgrade does not go on towards its point of no return: somebody wants another version, or the backup has grown old.
 pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
-    let upgrade = upgrade_of(group)
-        .filter(|it| !it.passed && line(&it.to) == line(&group.wanted.manifest.version))?;
+    let upgrade = upgrade_of(group).filter(|it| {
+        !it.point_of_no_return_passed && line(&it.to) == line(&group.wanted.manifest.version)
+    })?;
     if group.wanted.is_superseded {
         return Some(paused(
             Reason::WaitingForApproval,
@@ -189,9 +195,9 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 }
 
 /// The last step as a person approves it.
-fn last_plan(group: &Group<'_>, from: &str) -> HeldPlan {
+fn last_plan(group: &Group<'_>, from: &str) -> PendingPlan {
     let (wanted, to) = (group.wanted, &group.wanted.manifest.version);
-    HeldPlan {
+    PendingPlan {
         hash: gates::hash(&json!([
             wanted.cluster_uid,
             from,
@@ -220,7 +226,7 @@ fn last_step(
         plan.activities.push(why);
         return false;
     }
-    if !upgrade.passed {
+    if !upgrade.point_of_no_return_passed {
         let held = last_plan(group, from);
         if let Some(why) = gates::why_held(group.snapshot, &wanted.policy, &held) {
             plan.activities.push(why);
@@ -236,7 +242,7 @@ fn last_step(
         line(to)
     );
     let asked = upgrade
-        .asked
+        .executor
         .as_ref()
         .filter(|asked| group.is_running(asked));
     let report = asked.and_then(|asked| group.operation_report(asked, &id));
@@ -269,8 +275,8 @@ fn last_step(
             .and_then(|first| group.place(Verb::UpgradeStep, first))
             .or(first.cloned());
         next.upgrade = Some(UpgradeRecord {
-            passed: true,
-            asked,
+            point_of_no_return_passed: true,
+            executor: asked,
             ..upgrade.clone()
         });
     }

@@ -10,8 +10,8 @@ use crate::snapshot::{Observed, Question, belongs_to};
 
 /// Whether the cluster that the group is part of was founded in a zone.
 pub(super) fn are_known(group: &Group<'_>) -> bool {
-    let own = group.record.founder.as_ref();
-    let founder = own.or_else(|| group.founding_group()?.founder.as_ref());
+    let own = group.record.bootstrap_member.as_ref();
+    let founder = own.or_else(|| group.founding_group()?.bootstrap_member.as_ref());
     founder.is_some_and(|founder| founder.zone.is_some())
 }
 

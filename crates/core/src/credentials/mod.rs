@@ -58,12 +58,12 @@ pub(crate) fn advance(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
         Some(phase) => Some(rotation.go_on(phase, &mut plan)),
     };
     let before = snapshot.database.status.as_ref();
-    let before = before.and_then(|it| it.rotation.as_ref()?.last_rotated.clone());
+    let before = before.and_then(|it| it.rotation.as_ref()?.last_rotation_time.clone());
     let over = Some(&rotation.record).filter(|it| it.phase.is_none());
     plan.rotation = message.map(|message| RotationStatus {
         message,
         steps: rotation.record.steps,
-        last_rotated: over.and_then(|it| it.since).map(Time).or(before),
+        last_rotation_time: over.and_then(|it| it.since).map(Time).or(before),
         keys: crate::gates::hash(&json!(entry(secret, AUTHORITIES))),
     });
     plan
@@ -97,7 +97,7 @@ impl Rotation<'_> {
     }
 
     fn is_founded(&self) -> bool {
-        self.groups.iter().any(|it| it.founded)
+        self.groups.iter().any(|it| it.bootstrapped)
     }
 
     fn is_restored(&self) -> bool {
@@ -141,7 +141,7 @@ impl Rotation<'_> {
         };
         // All is as new as can be.
         if !self.is_founded() {
-            if is_asked && annotation(self.secret, labels::FOUNDED).is_none() {
+            if is_asked && annotation(self.secret, labels::BOOTSTRAPPED).is_none() {
                 next.is_asked = false;
                 self.write(&next, Changes::new(), plan);
             }

@@ -52,7 +52,7 @@ pub(crate) fn services(
         }
         for (group, member) in members.into_iter().filter(|_| exposure.per_member) {
             // Before the founding an engine may have no passwords yet.
-            let pod = Some(&*member.name).filter(|_| lets_in && group.founded);
+            let pod = Some(&*member.name).filter(|_| lets_in && group.bootstrapped);
             let mut service = build::member_service(wanted, group, member, pod.is_some());
             expose(
                 snapshot,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::Rollout;
+use backlot_api::DatabaseRollout;
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
 use backlot_api::rollout::{Phase, Target};
@@ -36,14 +36,14 @@ pub const TARGET: [&str; 3] = ["Phase", "Wave", "Why"];
 pub fn database(database: &FleetDatabase, now: Timestamp) -> [String; 9] {
     let state = database.state();
     [
-        database.spec.class.clone(),
+        database.spec.class_name.clone(),
         or_dash(state.version.as_ref()),
-        or_dash(state.ready_members.as_ref()),
+        member_ratio(state.ready_members, state.desired_members),
         state.zones.len().to_string(),
         state.health.to_string(),
-        age(state.last_backup.as_ref(), now),
-        age(state.last_verified_restore.as_ref(), now),
-        age(state.known_since.as_ref(), now),
+        age(state.last_backup_time.as_ref(), now),
+        age(state.last_verification_time.as_ref(), now),
+        age(state.last_update_time.as_ref(), now),
         state.summary.clone(),
     ]
 }
@@ -56,10 +56,10 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
         if status.connected {
             "Connected"
         } else {
-            "Away"
+            "Unreachable"
         }
         .to_owned(),
-        age(status.since.as_ref(), now),
+        age(status.last_transition_time.as_ref(), now),
         status
             .databases
             .map_or("unknown".to_owned(), |it| it.to_string()),
@@ -71,7 +71,7 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
 pub fn warning(site: &FleetSite) -> Option<String> {
     let name = site.name_any();
     let status = site.status.as_ref().filter(|it| !it.connected)?;
-    let since = status.since.as_ref()?.0;
+    let since = status.last_transition_time.as_ref()?.0;
     Some(match status.databases {
         Some(_) => {
             format!("site {name} is away since {since:.0}: its databases are shown as they were")
@@ -117,8 +117,8 @@ pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) ->
     teams.into_iter().map(row).collect()
 }
 
-/// The Databases of a Rollout, each with what follows its address; first those that a person should look at.
-pub fn targets(rollout: &Rollout) -> Vec<(&Target, [String; 3])> {
+/// The Databases of a DatabaseRollout, each with what follows its address; first those that a person should look at.
+pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
     let is_skipped = |target: &Target| rollout.spec.skips(&target.address);
     let mut all: Vec<_> = rollout.status.iter().flat_map(|it| &it.targets).collect();
     all.sort_by_cached_key(|it| (is_skipped(it), it.phase, it.message.is_none(), it.wave));
@@ -151,6 +151,15 @@ pub fn age(then: Option<&Time>, now: Timestamp) -> String {
             seconds @ 7200..172_800 => format!("{}h", seconds / 3600),
             seconds => format!("{}d", seconds / 86_400),
         }),
+    )
+}
+
+/// Formats ready and desired members as `2/3`, or as a dash if they are unknown.
+pub fn member_ratio(ready: Option<u32>, desired: Option<u32>) -> String {
+    or_dash(
+        ready
+            .zip(desired)
+            .map(|(ready, desired)| format!("{ready}/{desired}")),
     )
 }
 

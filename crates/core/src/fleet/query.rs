@@ -42,11 +42,11 @@ impl Filter {
         match self {
             Self::Site(site) => spec.site == *site,
             Self::Namespace(name) => database.metadata.namespace.as_ref() == Some(name),
-            Self::Name(part) => spec.database.contains(part),
-            Self::Class(class) => spec.class == *class,
+            Self::Name(part) => spec.database_name.contains(part),
+            Self::Class(class) => spec.class_name == *class,
             Self::Below(limit) => Version::of(database).is_none_or(|runs| runs < *limit),
             Self::Unverified => {
-                let verified = state.last_verified_restore.as_ref();
+                let verified = state.last_verification_time.as_ref();
                 verified.is_none_or(|it| now.duration_since(it.0) > VERIFIED_FOR)
             }
             Self::OneZone => state.zones.len() < 2,

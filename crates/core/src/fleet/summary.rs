@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use backlot_api::Reason;
-use backlot_api::database::Window;
+use backlot_api::database::MaintenanceWindow;
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::{FleetDatabase, FleetDatabaseSpec, FleetDatabaseStatus, Health};
 use backlot_api::{Database, DatabaseStatus, Scalar, labels};
@@ -27,16 +27,21 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
     let spec = &database.spec;
     let status = database.status.as_ref().unwrap_or(&none);
     let mut entry = from_metadata(site, &database.metadata);
-    entry.spec.class = word(&spec.class);
+    entry.spec.class_name = word(&spec.class_name);
     entry.spec.class_version = class_version(database).map(word);
     let settings = spec.config.iter().take(MOST_KEYS);
     entry.spec.config = settings
         .map(|(key, value)| (word(key), brief(value)))
         .collect();
-    entry.spec.window = spec.changes.window.as_ref().map(|it| Window {
-        schedule: line(&it.schedule),
-        duration: word(&it.duration),
-    });
+    entry.spec.maintenance_window =
+        spec.changes
+            .maintenance_window
+            .as_ref()
+            .map(|it| MaintenanceWindow {
+                schedule: line(&it.schedule),
+                duration: word(&it.duration),
+                time_zone: it.time_zone.as_deref().map(line),
+            });
     let members = status.groups.iter().flat_map(|group| &group.members);
     let zones: BTreeSet<_> = members.filter_map(|it| it.zone.as_deref()).collect();
     let mut footprint = status.footprint.unwrap_or_default();
@@ -57,11 +62,12 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         },
         summary: line(summary.unwrap_or("its operator has not looked at the present spec yet")),
         version: status.version.as_deref().map(word),
-        ready_members: status.ready_members.as_deref().map(word),
+        ready_members: status.ready_members,
+        desired_members: status.desired_members,
         zones: zones.into_iter().take(MOST_ITEMS).map(word).collect(),
         footprint,
-        last_backup: backup.and_then(|it| it.last_backup.clone()),
-        last_verified_restore: backup.and_then(|it| it.last_verified_restore.clone()),
+        last_backup_time: backup.and_then(|it| it.last_backup_time.clone()),
+        last_verification_time: backup.and_then(|it| it.last_verification_time.clone()),
         link: status
             .link
             .as_ref()
@@ -72,7 +78,7 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .take(MOST_KEYS)
             .map(|key| word(key))
             .collect(),
-        known_since: None,
+        last_update_time: None,
         truncated: false,
         conditions: status
             .conditions
@@ -121,7 +127,7 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
         },
         spec: FleetDatabaseSpec {
             site: site.to_owned(),
-            database,
+            database_name: database,
             ..FleetDatabaseSpec::default()
         },
         status: None,
@@ -155,7 +161,7 @@ pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
         "the site is away since {since:.0}; it was {}",
         status.health
     );
-    status.health = Health::Away;
+    status.health = Health::Unreachable;
     for condition in &mut status.conditions {
         condition.message = format!("it was {}: {}", condition.status, condition.message);
         (condition.status, condition.reason) =
@@ -213,7 +219,7 @@ fn shortened(condition: &Condition) -> Condition {
 fn health(database: &Database, status: &DatabaseStatus) -> Health {
     let find = |kind: &str| status.conditions.iter().find(|it| it.type_ == kind);
     let is = |kind| find(kind).is_some_and(|it| it.status == "True");
-    let is_new = status.groups.is_empty() || status.groups.iter().any(|it| !it.founded);
+    let is_new = status.groups.is_empty() || status.groups.iter().any(|it| !it.bootstrapped);
 
     let awaits_window =
         find("Progressing").is_some_and(|it| it.reason == Reason::WaitingForMaintenanceWindow);
@@ -230,7 +236,10 @@ fn health(database: &Database, status: &DatabaseStatus) -> Health {
         (status.spec_refused, Health::Refused),
         (is("Degraded"), Health::Degraded),
         (database.spec.paused, Health::Paused),
-        (status.plan.is_some() || awaits_window, Health::Waiting),
+        (
+            status.pending_plan.is_some() || awaits_window,
+            Health::Waiting,
+        ),
         (is("Progressing") || !is("Ready"), Health::Progressing),
     ];
     let first = verdicts

@@ -4,10 +4,11 @@
 
 use backlot_api::Reason;
 use backlot_api::database::ChangeKind;
-use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_api::reason::has_reason;
 use backlot_api::{
-    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
+    BackupStore, Database, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseObject,
+    DatabaseOperation, DatabaseRollout,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -36,7 +37,7 @@ const RESTORE_FAILURES: [Reason; 5] = [
     Reason::VerificationFailed,
 ];
 /// Reasons for which a link, or one half of it, needs an intervention.
-const LINK_FAILURES: [Reason; 13] = [
+const LINK_FAILURES: [Reason; 14] = [
     Reason::AlreadyLinked,
     Reason::Diverged,
     Reason::InvalidEndpoint,
@@ -44,6 +45,7 @@ const LINK_FAILURES: [Reason; 13] = [
     Reason::Incompatible,
     Reason::NeedsReseed,
     Reason::NotEmpty,
+    Reason::PromotionRequired,
     Reason::Released,
     Reason::Replaced,
     Reason::ReseedRefused,
@@ -118,7 +120,7 @@ impl HealthRules for Database {
     }
 }
 
-impl HealthRules for Account {
+impl HealthRules for DatabaseAccount {
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
         by_reason(
             primary,
@@ -134,7 +136,7 @@ impl HealthRules for Account {
     }
 }
 
-impl HealthRules for Backup {
+impl HealthRules for DatabaseBackup {
     const PRIMARY: &'static str = "Complete";
 
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
@@ -183,7 +185,7 @@ impl HealthRules for DatabaseObject {
     }
 }
 
-impl HealthRules for LinkHalf {
+impl HealthRules for LocalDatabaseLink {
     const PRIMARY: &'static str = "Applied";
 
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
@@ -191,7 +193,7 @@ impl HealthRules for LinkHalf {
     }
 }
 
-impl HealthRules for Operation {
+impl HealthRules for DatabaseOperation {
     const PRIMARY: &'static str = "Complete";
 
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {
@@ -203,7 +205,7 @@ impl HealthRules for Operation {
     }
 }
 
-impl HealthRules for Rollout {
+impl HealthRules for DatabaseRollout {
     const PRIMARY: &'static str = "Complete";
 
     fn health<'a>(&'a self, primary: &'a Condition, _: Timestamp) -> Health<'a> {

@@ -5,7 +5,7 @@ mod keys;
 use std::collections::BTreeMap;
 
 use backlot_api::labels::LINK_NAMESPACE;
-use backlot_api::link::{Door, LinkHalfSpec, LinkRole, Linked};
+use backlot_api::link::{LinkEndpoint, LinkRole, Linked, LocalDatabaseLinkSpec};
 use backlot_standard::link::{Link, LinkView};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -24,11 +24,11 @@ pub(crate) const JOINED: u64 = 2;
 #[serde(rename_all = "camelCase")]
 pub struct LinkRecord {
     /// The newest half.
-    pub half: LinkHalfSpec,
+    pub half: LocalDatabaseLinkSpec,
     /// What members are told.
     pub view: LinkView,
     /// The door, while it is granted.
-    pub(crate) door: Option<Door>,
+    pub(crate) door: Option<LinkEndpoint>,
     /// Whether all its data is the link's: it was the writer, or was seen empty while it was fenced.
     pub(crate) has_joined: bool,
     pub(crate) is_whole: bool,
@@ -71,10 +71,10 @@ impl LinkRecord {
     }
 
     /// One that changes nothing yet; without keys, one that is over.
-    pub(crate) fn new(half: &LinkHalfSpec, serial: u64, keys: Option<Keys>) -> Self {
+    pub(crate) fn new(half: &LocalDatabaseLinkSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
             id: gates::hash(&json!(half.link_uid)),
-            family: half.family,
+            family: half.topology,
             epoch: half.decision.epoch,
             role: if keys.is_some() {
                 LinkRole::Writer
@@ -115,10 +115,10 @@ impl LinkRecord {
     pub(crate) fn status(self) -> Option<Linked> {
         (!self.is_over()).then_some(Linked {
             role: self.role(),
-            name: self.half.link,
+            name: self.half.link_name,
             peer: self.half.peer,
             copy: self.is_copy,
-            seeded_at: self.seeded_at,
+            last_seed_time: self.seeded_at,
         })
     }
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::Placement;
 use backlot_api::metadata::{InheritedMetadata, Metadata};
 use backlot_api::{Database, labels};
 use kube::core::ObjectMeta;
@@ -66,15 +65,15 @@ impl Platform {
         metadata
     }
 
-    /// What a pod inherits: everything except the keys that its placement sets.
-    pub(crate) fn pod_metadata(&self, own: &InheritedMetadata, placement: &Placement) -> Metadata {
+    /// What a pod inherits: everything except the keys in `overrides`.
+    pub(crate) fn pod_metadata(&self, own: &InheritedMetadata, overrides: &Metadata) -> Metadata {
         let mut metadata = self.metadata("Pod", own);
         metadata
             .labels
-            .retain(|key, _| !placement.pod_labels.contains_key(key));
+            .retain(|key, _| !overrides.labels.contains_key(key));
         metadata
             .annotations
-            .retain(|key, _| !placement.pod_annotations.contains_key(key));
+            .retain(|key, _| !overrides.annotations.contains_key(key));
         metadata
     }
 }

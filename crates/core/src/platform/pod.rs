@@ -70,6 +70,8 @@ pub(crate) struct PodDraft<'a> {
     pub pull_secrets: &'a [String],
     /// The pod's own settings, which override the defaults.
     pub placement: &'a Placement,
+    /// The pod's own labels and annotations, which override inherited ones.
+    pub pod_metadata: &'a Metadata,
     /// `spec.inheritedMetadata` of its Database.
     pub inherited: &'a InheritedMetadata,
 }
@@ -119,17 +121,13 @@ impl Platform {
     }
 
     fn set_pod_metadata(&self, metadata: &mut Value, draft: &PodDraft<'_>) {
-        let placement = draft.placement;
-        let inherited = self.pod_metadata(draft.inherited, placement);
-        for (key, value) in placement.pod_labels.iter().chain(&inherited.labels) {
+        let own = draft.pod_metadata;
+        let inherited = self.pod_metadata(draft.inherited, own);
+        for (key, value) in own.labels.iter().chain(&inherited.labels) {
             set_if_absent(&mut metadata["labels"], key, value);
         }
         let annotations = &mut metadata["annotations"];
-        for (key, value) in placement
-            .pod_annotations
-            .iter()
-            .chain(&inherited.annotations)
-        {
+        for (key, value) in own.annotations.iter().chain(&inherited.annotations) {
             set_if_absent(annotations, key, value);
         }
         for (key, value) in MESH_OPT_OUTS {

@@ -25,7 +25,8 @@ pub fn wanted(
 ) -> Vec<Mover> {
     let of_store = |name: String| {
         let store = offers.store(&name).ok()?;
-        let uses = |it: &&Shared<Database>| wants_archive(it).is_some_and(|it| it.store == name);
+        let uses =
+            |it: &&Shared<Database>| wants_archive(it).is_some_and(|it| it.store_name == name);
         let cluster = |database: &Shared<Database>| {
             let groups = database.status.iter().flat_map(|status| &status.groups);
             let members = groups.flat_map(|group| &group.members);
@@ -37,8 +38,8 @@ pub fn wanted(
         let mut hasher = DefaultHasher::new();
         let made_of = (
             &clusters,
-            store.spec.place(),
-            &store.spec.secret,
+            store.spec.location(),
+            &store.spec.secret_ref.name,
             store.spec.per_namespace_credentials,
             &store.spec.quota,
             &operator.agent_image,

@@ -9,7 +9,7 @@ use backlot_api::database::{ChangePolicy, DeletionPolicy};
 use backlot_api::labels::{self, CLUSTER_UID};
 use backlot_api::operation::Restore;
 use backlot_api::protection::{InPlace, ProtectionStatus};
-use backlot_api::{Database, DatabaseSpec, Operation};
+use backlot_api::{Database, DatabaseOperation, DatabaseSpec};
 use kube::{Resource as _, ResourceExt as _};
 
 use super::{Act, Facts, SOON, Step, Subject, is_open, mover, preflight, since, snapshots, taking};
@@ -35,7 +35,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
     let mut open: Vec<_> = facts.operations.iter().filter(|it| !it.is_over()).collect();
     // The newest first: it may be the correction of another one.
     open.sort_by_key(|it| std::cmp::Reverse((it.creation_timestamp(), it.name_any())));
-    let mut active: Option<&Operation> = None;
+    let mut active: Option<&DatabaseOperation> = None;
     for operation in open {
         let Some(restore) = &operation.spec.restore else {
             continue;
@@ -46,13 +46,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             (None, None, _) => Waits(
                 Reason::NotObserved,
                 format!(
-                    "spec.database: {} does not exist or cannot be restored now; see its conditions",
-                    operation.spec.database
+                    "spec.databaseName: {} does not exist or cannot be restored now; see its conditions",
+                    operation.spec.database_name
                 ),
             ),
             (None, Some(_), Some(newer)) => Refused(
                 Reason::Superseded,
-                format!("operation/{} replaces it", newer.name_any()),
+                format!("databaseoperation/{} replaces it", newer.name_any()),
             ),
             (None, Some(subject), None) => {
                 let course = stage(facts, subject, operation, restore, step);
@@ -66,10 +66,11 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
                 })
             }
         };
-        let mut updated = Operation::clone(operation);
+        let mut updated = DatabaseOperation::clone(operation);
         let status = updated.status.get_or_insert_default();
-        status.conditions =
-            course::conditions(course, &status.conditions, operation, &facts.now.into());
+        // Restores are never queued.
+        status.start_time = operation.creation_timestamp();
+        course::update_status(status, course, operation, &facts.now.into());
         if updated.status != operation.status {
             step.acts.push(Act::Answer(Box::new(updated)));
         }
@@ -87,13 +88,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
 }
 
 /// Whether the Operation's staging Database has been observed.
-fn has_started(operation: &Operation) -> bool {
+fn has_started(operation: &DatabaseOperation) -> bool {
     let complete = operation.find_condition("Complete");
     complete.is_some_and(|it| it.reason == Reason::Restoring)
 }
 
 /// The state of an Operation that needs no staging Database, because it has switched or cannot continue.
-fn settled(facts: &Facts<'_>, operation: &Operation) -> Option<Course> {
+fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Course> {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let switch = database.and_then(origin::in_place);
     let switch = switch.filter(|it| Some(&it.operation) == operation.metadata.uid.as_ref());
@@ -156,7 +157,7 @@ fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut 
 }
 
 /// Deletes a staging Database that no Operation needs, and then its name from the status.
-fn clean_up(subject: Subject<'_>, active: Option<&Operation>, step: &mut Step) {
+fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
     let needed = active.and_then(|it| it.metadata.uid.as_deref());
     if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
         step.again = Some(SOON);
@@ -174,7 +175,7 @@ fn clean_up(subject: Subject<'_>, active: Option<&Operation>, step: &mut Step) {
 fn stage(
     facts: &Facts<'_>,
     subject: Subject<'_>,
-    operation: &Operation,
+    operation: &DatabaseOperation,
     restore: &Restore,
     step: &mut Step,
 ) -> Result<Course, Refusal> {
@@ -251,26 +252,27 @@ fn follow(
     }
     is_possible(subject, restore)?;
     if !is_compatible(subject, staged) {
-        let message = "the version or a password of the Database changed during the restore; create another Operation";
+        let message = "the version or a password of the Database changed during the restore; create another DatabaseOperation";
         return Err(refuse(Reason::RestoreRefused, message));
     }
-    if let Some(obstacle) = aside::unstoppable_pod(subject.snapshot, &restore.replaces) {
+    if let Some(obstacle) = aside::unstoppable_pod(subject.snapshot, &restore.cluster_uid) {
         return Ok(Waits(
             Reason::Restoring,
             format!("the switch waits: {}", obstacle.message),
         ));
     }
     if is_backing_up(facts) {
-        let message = "the switch waits for a running backup; delete the Backup to switch now";
+        let message =
+            "the switch waits for a running backup; delete the DatabaseBackup to switch now";
         return Ok(Waits(Reason::Restoring, message.to_owned()));
     }
     write_status(subject, step, |status| {
         status.in_place = Some(InPlace {
             operation: staging::operation(database).unwrap_or_default().to_owned(),
             cluster_uid: database.uid().unwrap_or_default(),
-            replaces: restore.replaces.clone(),
+            replaces: restore.cluster_uid.clone(),
             summary: outcome,
-            since: Some(facts.now.into()),
+            start_time: Some(facts.now.into()),
         });
     });
     Ok(Waits(
@@ -305,7 +307,11 @@ fn is_backing_up(facts: &Facts<'_>) -> bool {
 }
 
 /// A Database with the target's spec that has no backups and no access from outside.
-fn staging_database(subject: Subject<'_>, operation: &Operation, restore: &Restore) -> Database {
+fn staging_database(
+    subject: Subject<'_>,
+    operation: &DatabaseOperation,
+    restore: &Restore,
+) -> Database {
     let (target, wanted) = (subject.database(), subject.wanted);
     let mut spec = DatabaseSpec {
         version: Some(wanted.class_version.clone()),
@@ -318,11 +324,8 @@ fn staging_database(subject: Subject<'_>, operation: &Operation, restore: &Resto
         ..target.spec.clone()
     };
     if wanted.growth.is_some() {
-        let data = spec
-            .components
-            .entry(wanted.manifest.bound_component().to_owned());
-        data.or_default().storage_size =
-            Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
+        let data = spec.component_or_insert(wanted.manifest.bound_component());
+        data.storage.size = Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
     }
     let mut database = Database::new(&staging::name(target), spec);
     database.metadata.namespace = Some(wanted.namespace.clone());
@@ -340,7 +343,11 @@ fn staging_database(subject: Subject<'_>, operation: &Operation, restore: &Resto
 }
 
 fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
-    let Restore { from, replaces, .. } = restore;
+    let Restore {
+        from,
+        cluster_uid: replaces,
+        ..
+    } = restore;
     let (snapshot, wanted) = (subject.snapshot, subject.wanted);
     taking::method(subject)?;
     preflight::check_topology(wanted).map_err(|why| refuse(Reason::RestoreRefused, why))?;
@@ -350,23 +357,23 @@ fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
     let backup = wanted.manifest.backup.as_ref();
     let needs_client_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
     let why = if *replaces != wanted.cluster_uid {
-        "spec.restore.replaces is not the Database's status.clusterUid; another restore may have come first"
+        "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
     } else if staging::target(&snapshot.database).is_some() {
-        "spec.database is the staging Database of another restore; name its target"
+        "spec.databaseName is the staging Database of another restore; name its target"
     } else if LinkRecord::within(snapshot).is_some_and(|it| !it.is_over()) {
         "the Database is linked; end the link first, or restore into a new Database"
     } else if validation.held.is_some() {
         "a plan of the Database waits, which new members would follow; approve it or take it back"
     } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
         "the Database's spec is refused, or its class no longer offers its version"
-    } else if origin.is_some_and(|it| it.mask_image.is_some()) {
+    } else if origin.is_some_and(|it| it.mask_name.is_some()) {
         "the Database is a masked copy, and stays one; restore into a new Database"
-    } else if from.mask.is_some() || from.mask_image.is_some() {
+    } else if from.mask_statements.is_some() || from.mask_name.is_some() {
         "spec.restore.from: masks are for copies; restore into a new Database"
     } else if wanted.paused || snapshot.objects.secret.is_none() {
         "the Database is paused, or its Secret is missing"
     } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
-        "running clients of this engine can stop working after an in-place restore; create an Operation with \
+        "running clients of this engine can stop working after an in-place restore; create a DatabaseOperation with \
          spec.restore.acknowledgeClientRestart: true, and restart the applications when it is complete"
     } else {
         return Ok(());

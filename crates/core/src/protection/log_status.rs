@@ -33,7 +33,7 @@ fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
     let backups = subject.own(facts).into_iter().filter_map(|it| taken(it));
     backups
         .filter(|it| it.log_from.is_some())
-        .map(|it| it.finished.clone())
+        .map(|it| it.completion_time.clone())
         .collect()
 }
 
@@ -64,7 +64,7 @@ pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option
     damage.or_else(|| missing_backup(facts, subject, report))
 }
 
-/// Reports the newest Backup with a log if the archiver did not find it after it was complete.
+/// Reports the newest DatabaseBackup with a log if the archiver did not find it after it was complete.
 fn missing_backup(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -72,7 +72,7 @@ fn missing_backup(
 ) -> Option<ArchiveProblem> {
     let mut own = subject.own(facts).into_iter();
     let backup = own.rfind(|it| taken(it).is_some_and(|it| it.log_from.is_some()))?;
-    let finished = taken(backup)?.finished.0.as_second();
+    let finished = taken(backup)?.completion_time.0.as_second();
     let completed = find(conditions_of(backup), "Complete")?
         .last_transition_time
         .0;
@@ -126,7 +126,7 @@ pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let later = own.iter().filter(|backup| moved <= Some(made(backup)));
     !later.filter_map(|backup| taken(backup)).any(|taken| {
         // After the last start another backup would be no better.
-        taken.started.0.as_second()
+        taken.start_time.0.as_second()
             >= *(if taken.log_from.is_some() {
                 first
             } else {

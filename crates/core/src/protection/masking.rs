@@ -29,11 +29,11 @@ pub(super) fn named<'a>(
         store.spec.masks.get_key_value(name).ok_or_else(|| {
             let all: Vec<_> = store.spec.masks.keys().map(String::as_str).collect();
             let (store, all) = (store.name_any(), all.join(", "));
-            let message = format!("spec.restoreFrom.maskImage: {name} is not in spec.masks of BackupStore {store} ({all})");
+            let message = format!("spec.restoreFrom.maskName: {name} is not in spec.masks of BackupStore {store} ({all})");
             refuse(Reason::MaskNotFound, message)
         })
     };
-    from.mask_image.as_ref().map(find).transpose()
+    from.mask_name.as_ref().map(find).transpose()
 }
 
 /// Answers the mask's name when it has done its work; until then how it stands.
@@ -46,7 +46,7 @@ pub(super) fn advance(
     let failed = |why: String| refuse(Reason::MaskFailed, why);
     let store = facts
         .offers
-        .store(&from.store)
+        .store(&from.store_name)
         .map_err(|it| failed(it.message))?;
     let named = named(store, from).map_err(|it| failed(it.message))?;
     let (name, mask) = named.ok_or_else(at_work)?;

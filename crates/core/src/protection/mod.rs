@@ -2,7 +2,7 @@
 //! asked for ([`taking`]), volume snapshots ([`snapshots`]), their trial ([`verifying`]), and what status says of it all ([`verdict`]). Whatever
 //! touches data is done by a mover's pod, of which a Database has one at a time.
 //!
-//! Invariants: the store is the truth and Backups are its mirror, so deleting an object deletes no data; what a
+//! Invariants: the store is the truth and DatabaseBackups are its mirror, so deleting an object deletes no data; what a
 //! mover answers is written down before its pod goes.
 
 pub mod archiver;
@@ -26,10 +26,12 @@ mod verifying;
 use std::time::Duration;
 
 use backlot_api::Reason;
+use backlot_api::backup::BackupMethod;
 use backlot_api::protection::{BackupSettings, ProtectionStatus};
 use backlot_api::reason::has_reason;
 use backlot_api::{
-    Backup, BackupStore, Database, DatabaseStatus, Operation, Shared, VolumeSnapshot,
+    BackupStore, Database, DatabaseBackup, DatabaseOperation, DatabaseStatus, Shared,
+    VolumeSnapshot,
 };
 use backlot_standard::request::MemberState;
 use backlot_standard::status::MemberStatus;
@@ -67,13 +69,13 @@ pub struct Facts<'a> {
     /// The stores, as its namespace sees them.
     pub offers: Offers<'a>,
     /// Backups that name it.
-    pub backups: &'a [Shared<Backup>],
+    pub backups: &'a [Shared<DatabaseBackup>],
     /// VolumeSnapshots that Backlot made in its namespace; `None` while they are not known.
     pub volume_snapshots: Option<&'a [Shared<VolumeSnapshot>]>,
     /// Names of those that Databases or Operations there are about to restore.
     pub snapshots_in_use: &'a [String],
     /// Operations that name it.
-    pub operations: &'a [Shared<Operation>],
+    pub operations: &'a [Shared<DatabaseOperation>],
     /// The pod of its mover.
     pub mover: Option<&'a Pod>,
     /// Pods of all movers.
@@ -89,10 +91,10 @@ pub struct Facts<'a> {
 pub enum Act {
     /// Write the status of the Database.
     Tell(Box<Database>),
-    /// Write the status of a Backup.
-    Record(Box<Backup>),
+    /// Write the status of a DatabaseBackup.
+    Record(Box<DatabaseBackup>),
     /// Write the status of an Operation.
-    Answer(Box<Operation>),
+    Answer(Box<DatabaseOperation>),
     /// Write the status of a BackupStore.
     Judge(Box<BackupStore>),
     /// Create a VolumeSnapshot.
@@ -101,10 +103,10 @@ pub enum Act {
     Approve(Shared<VolumeSnapshot>, Timestamp),
     /// Delete one, and its data with it.
     Release(Shared<VolumeSnapshot>),
-    /// Create a Backup.
-    Order(Box<Backup>),
-    /// Delete the object of a Backup.
-    Drop(Shared<Backup>),
+    /// Create a DatabaseBackup.
+    Order(Box<DatabaseBackup>),
+    /// Delete the object of a DatabaseBackup.
+    Drop(Shared<DatabaseBackup>),
     /// Create the Database in which a backup is tried.
     Try(Box<Database>),
     /// Delete it.
@@ -139,7 +141,7 @@ struct Subject<'a> {
 /// Decides the next step.
 pub fn step(facts: &Facts<'_>) -> Step {
     let mut step = Step::default();
-    let is_snapshot = |it: &Shared<Backup>| it.spec.volume_snapshot_class.is_some();
+    let is_snapshot = |it: &Shared<DatabaseBackup>| it.spec.method == BackupMethod::VolumeSnapshot;
     let (snapshots, stored): (Vec<_>, Vec<_>) =
         facts.backups.iter().cloned().partition(is_snapshot);
     let [of_snapshots, of_store] = [&snapshots, &stored].map(|backups| Facts { backups, ..*facts });
@@ -181,7 +183,7 @@ fn look_after(
     let database = &snapshot.database;
     // A store that is away for a moment must not cost the spools, with all that it has not got yet.
     let spooled = wants_archive(database)
-        .filter(|it| database.spec.backup.is_none() && facts.offers.store(&it.store).is_err());
+        .filter(|it| database.spec.backup.is_none() && facts.offers.store(&it.store_name).is_err());
     let inherited = spooled
         .cloned()
         .or_else(|| facts.offers.default_for(database));
@@ -311,17 +313,17 @@ impl<'a> Subject<'a> {
     }
 
     /// Backups of this cluster in the store of its settings, or in any without those; the oldest first.
-    fn own(self, facts: &Facts<'a>) -> Vec<&'a Shared<Backup>> {
+    fn own(self, facts: &Facts<'a>) -> Vec<&'a Shared<DatabaseBackup>> {
         // An earlier store of its name may have been another place.
         let store = self
             .settings
-            .and_then(|it| facts.offers.store(&it.store).ok());
+            .and_then(|it| facts.offers.store(&it.store_name).ok());
         let first = store.and_then(|it| it.metadata.creation_timestamp.as_ref());
         let may_restore = |owner: &String| {
             owner == facts.offers.uid
                 || store.is_some_and(|it| facts.offers.may_copy(it, facts.offers.namespace))
         };
-        let is_own = |backup: &&Shared<Backup>| {
+        let is_own = |backup: &&Shared<DatabaseBackup>| {
             let status = backup.status.as_ref();
             status
                 .filter(|_| first.is_none_or(|first| first.0 <= made(backup)))
@@ -330,7 +332,7 @@ impl<'a> Subject<'a> {
                         && status.namespace_uid.as_ref().is_none_or(may_restore)
                         && self
                             .settings
-                            .is_none_or(|it| status.store.as_ref() == Some(&it.store))
+                            .is_none_or(|it| status.store_name.as_ref() == Some(&it.store_name))
                 })
         };
         let mut own: Vec<_> = facts.backups.iter().filter(is_own).collect();
@@ -350,21 +352,21 @@ fn leads(member: &MemberStatus) -> bool {
 }
 
 /// Whether something is still to be done for a backup.
-fn is_open(backup: &Backup) -> bool {
+fn is_open(backup: &DatabaseBackup) -> bool {
     !["Complete", "Failed"]
         .iter()
         .any(|kind| is_true(conditions_of(backup), kind))
 }
 
-fn made(backup: &Backup) -> Timestamp {
+fn made(backup: &DatabaseBackup) -> Timestamp {
     receipt::created(backup).map_or(Timestamp::UNIX_EPOCH, |time| time.0)
 }
 
-fn taken(backup: &Backup) -> Option<&backlot_api::backup::Taken> {
-    backup.status.as_ref()?.taken.as_ref()
+fn taken(backup: &DatabaseBackup) -> Option<&backlot_api::backup::BackupResult> {
+    backup.status.as_ref()?.result.as_ref()
 }
 
-fn conditions_of(backup: &Backup) -> &[Condition] {
+fn conditions_of(backup: &DatabaseBackup) -> &[Condition] {
     backup
         .status
         .as_ref()

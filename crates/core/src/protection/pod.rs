@@ -5,7 +5,7 @@ use backlot_api::backup_store::{Mask, PASSWORD};
 use backlot_api::database::Placement;
 use backlot_api::job::{self, Job, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
-use backlot_api::metadata::InheritedMetadata;
+use backlot_api::metadata::{InheritedMetadata, Metadata};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -58,7 +58,7 @@ pub fn listing_pod(
     image: &str,
     platform: &Platform,
 ) -> Value {
-    let (place, task) = (store.spec.place(), Task::List(namespace));
+    let (place, task) = (store.spec.location(), Task::List(namespace));
     let from = json!({"fieldPath": format!("metadata.annotations['{JOB}']")});
     let source = json!({"downwardAPI": {"items": [{"path": job::JOB, "fieldRef": from}]}});
     let spec = spec(store, "", &task, source, image);
@@ -80,6 +80,7 @@ fn complete(body: Value, platform: &Platform) -> Value {
         uid: USER,
         pull_secrets: &[],
         placement: &Placement::default(),
+        pod_metadata: &Metadata::default(),
         inherited: &InheritedMetadata::default(),
     })
 }
@@ -93,8 +94,8 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
         String::new()
     };
     let account = format!("{ACCOUNT}.{}{tenant}", store.name_any());
-    let secret = format!("{}{tenant}", store.spec.secret);
-    let (store, place) = (&store.spec, store.spec.place());
+    let secret = format!("{}{tenant}", store.spec.secret_ref.name);
+    let (store, place) = (&store.spec, store.spec.location());
     let is_archiver = matches!(task, Task::Archive(_));
     let only_reads = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
     let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
@@ -113,7 +114,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     sources.extend(audience.as_ref().map(token));
     let mut volumes = vec![json!({"name": "job", "projected": {"sources": sources}})];
     let mut mounts = vec![json!({"name": "job", "mountPath": job::DIRECTORY, "readOnly": true})];
-    if let Some(claim) = &store.claim {
+    if let Some(claim) = &store.claim_name {
         volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
         let mut mount = json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads});
         // A mover that processes a tenant's data gets only that tenant's directory.

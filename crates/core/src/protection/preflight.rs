@@ -48,7 +48,7 @@ pub(super) fn check_topology(wanted: &Wanted) -> Result<(), String> {
     match wanted.root(data) {
         root if root == data => Ok(()),
         root => Err(format!(
-            "spec.components.{root}: a backup cannot be restored into a Database with separate voters. It can be \
+            "spec.components[{root}]: a backup cannot be restored into a Database with separate voters. It can be \
              restored into a new Database without that component"
         )),
     }
@@ -62,7 +62,7 @@ fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> 
         .rev()
         .find_map(|it| taken(it))?;
     let report = log_status::archive_report(subject)
-        .filter(|it| it.newest_backup == Some(newest.finished.0.as_second()));
+        .filter(|it| it.newest_backup == Some(newest.completion_time.0.as_second()));
     Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
 }
 

@@ -4,7 +4,7 @@
 
 use backlot_api::DatabaseStatus;
 use backlot_api::Reason;
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_api::job::{Outcome, Task};
 use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
@@ -30,12 +30,12 @@ pub(super) fn advance(
 ) {
     let store = subject
         .settings
-        .and_then(|it| facts.offers.store(&it.store).ok());
+        .and_then(|it| facts.offers.store(&it.store_name).ok());
     let Some((backup, store)) = checked_backup(facts, subject).zip(store) else {
         return;
     };
     let due = match last_check(facts, subject) {
-        None => backup.finished.0.as_second() + INTERVAL_SECONDS,
+        None => backup.completion_time.0.as_second() + INTERVAL_SECONDS,
         Some(check) if check.result == BackupCheckResult::Present => {
             check.time.0.as_second() + INTERVAL_SECONDS
         }
@@ -108,7 +108,7 @@ pub(super) fn last_check<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<
     (check.snapshot == checked_backup(facts, subject)?.snapshot).then_some(check)
 }
 
-fn checked_backup<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Taken> {
+fn checked_backup<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a BackupResult> {
     if subject.archives() && archiver::is_served(subject.database()) {
         return None;
     }
@@ -120,5 +120,5 @@ fn has_free_slot(facts: &Facts<'_>, store: &BackupStore) -> bool {
         label(&***pod, labels::STORE) == store.metadata.name.as_deref()
             && mover::job_of(pod).is_some_and(|job| job.starts_with(JOB_PREFIX))
     });
-    checks.count() < store.spec.at_once as usize
+    checks.count() < store.spec.max_concurrent_backups as usize
 }

@@ -88,7 +88,7 @@ pub(super) fn advance(
             }
         }
     };
-    let progress = format!("a backup of {} is being restored", from.database);
+    let progress = format!("a backup of {} is being restored", from.database_name);
     match &state {
         Ok(Some(message)) => subject.say(status, (RESTORED, true, Reason::Restored, message)),
         Ok(None) => subject.say(status, (RESTORED, false, Reason::Restoring, &progress)),
@@ -104,12 +104,12 @@ pub(super) fn advance(
 /// Counts the attempt that failed at this time, once. Returns the state of the restore after it.
 fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refusal {
     let failures = &mut status.backup.get_or_insert_default().restore_failures;
-    let count = failures
-        .as_ref()
-        .map_or(1, |it| it.count + u32::from(since(it.last.0, at) > 0));
+    let count = failures.as_ref().map_or(1, |it| {
+        it.count + u32::from(since(it.last_failure_time.0, at) > 0)
+    });
     *failures = Some(RestoreFailures {
         count,
-        last: at.into(),
+        last_failure_time: at.into(),
     });
     if count < MAX_ATTEMPTS {
         refuse(
@@ -131,7 +131,7 @@ fn is_pausing(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
         .as_ref()
         .and_then(|it| it.restore_failures.as_ref());
     failures.is_some_and(|it| {
-        since(it.last.0, facts.now) < AGAIN << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
+        since(it.last_failure_time.0, facts.now) < AGAIN << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
     })
 }
 
@@ -150,13 +150,13 @@ fn takers(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
     }
     let mut groups = subject.database().status.iter().flat_map(|it| &it.groups);
     let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
-    let named = group.and_then(|group| group.founder.as_ref());
+    let named = group.and_then(|group| group.bootstrap_member.as_ref());
     let founder = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
     let can_load =
         |it: &&MemberStatus| it.view_generation.is_some() && has_current_pod(subject, &it.member);
     (
         Vec::from_iter(founder.filter(can_load)),
-        group.is_some_and(|it| it.founded) || founder.is_some_and(|it| it.restored),
+        group.is_some_and(|it| it.bootstrapped) || founder.is_some_and(|it| it.restored),
     )
 }
 
@@ -205,10 +205,10 @@ fn begin(
 fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
     Choice {
         engine: subject.wanted.manifest.engine.clone(),
-        backup: from.backup.clone(),
-        time: from.time,
-        mask: from.mask.clone(),
-        position: from.position.clone(),
+        backup: from.backup_name.clone(),
+        time: from.target_time,
+        mask: from.mask_statements.clone(),
+        position: from.target_position.clone(),
         max_bytes: preflight::max_backup_bytes(subject),
         volume,
         ..Choice::default()
@@ -235,21 +235,24 @@ fn finish(
         .as_ref()
         .is_some_and(|it| it.masked_by.is_some());
     let is_new = founding_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
-    if from.mask_image.is_some() && !is_masked && is_new {
+    if from.mask_name.is_some() && !is_masked && is_new {
         status.backup.get_or_insert_default().masked_by =
             Some(masking::advance(facts, subject, from, step)?);
         return Ok(None);
     }
     let restored = status.backup.as_ref().and_then(|it| it.restored.as_ref());
-    let what = restored.map_or(format!("a backup of {}", from.database), |it| {
-        let point = from.position.clone().unwrap_or(it.time.0.to_string());
+    let what = restored.map_or(format!("a backup of {}", from.database_name), |it| {
+        let point = from
+            .target_position
+            .clone()
+            .unwrap_or(it.time.0.to_string());
         format!(
             "{} as it was at {point}, from backup {}",
-            from.database, it.backup
+            from.database_name, it.backup
         )
     });
     let masked = from
-        .mask_image
+        .mask_name
         .as_ref()
         .map(|mask| format!("; masked by {mask}"));
     // Agents forget warnings when they restart, as they do at the end of an in-place restore.
@@ -301,7 +304,7 @@ fn verify(
                 first,
                 &subject.snapshot.operator.cluster_domain,
             );
-            let store = facts.offers.store(&from.store)?;
+            let store = facts.offers.store(&from.store_name)?;
             let is_new =
                 founding_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
             if first.is_some() {
@@ -311,7 +314,7 @@ fn verify(
                     &job,
                     (
                         store,
-                        Work::Task(Task::Verify(cluster, from.mask_image.is_some() && is_new)),
+                        Work::Task(Task::Verify(cluster, from.mask_name.is_some() && is_new)),
                     ),
                     step,
                 );

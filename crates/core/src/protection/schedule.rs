@@ -1,8 +1,8 @@
-//! When the next backup is due. The Backups themselves are the only memory: one that was missed is made up
+//! When the next backup is due. The DatabaseBackups themselves are the only memory: one that was missed is made up
 //! once, and a Database without any gets one at once.
 
 use backlot_api::Reason;
-use backlot_api::{Backup, BackupSpec, Shared, labels};
+use backlot_api::{DatabaseBackup, DatabaseBackupSpec, Shared, labels};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
@@ -23,10 +23,17 @@ const FAILURES_KEPT: usize = 3;
 const REPAIR_PAUSE: i64 = 120;
 
 /// The first time of a schedule after `then`, or why there is none.
-pub(super) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, Refusal> {
-    calendar::next(schedule, then).map_err(|why| {
+pub(super) fn next(
+    subject: Subject<'_>,
+    schedule: &str,
+    then: Timestamp,
+) -> Result<Timestamp, Refusal> {
+    let time_zone = subject
+        .settings
+        .and_then(|it| it.policy.time_zone.as_deref());
+    calendar::next(schedule, time_zone, then).map_err(|why| {
         let message = format!(
-            "spec.backup: schedule `{schedule}`: {why}. Every night at two in UTC is \"0 2 * * *\""
+            "spec.backup: schedule `{schedule}`: {why}. For example, daily at 02:00 is \"0 2 * * *\""
         );
         refuse(Reason::InvalidSchedule, message)
     })
@@ -35,22 +42,23 @@ pub(super) fn next(schedule: &str, then: Timestamp) -> Result<Timestamp, Refusal
 /// Whether it is time for the next of `own`, the oldest first; or it `is_needed` anyway. Drops old failures.
 pub(super) fn is_due(
     facts: &Facts<'_>,
-    own: &[&Shared<Backup>],
+    subject: Subject<'_>,
+    own: &[&Shared<DatabaseBackup>],
     schedule: &str,
     is_needed: bool,
     step: &mut Step,
 ) -> bool {
     let mut scheduled = own.to_vec();
     scheduled.retain(|backup| label(*backup, labels::SCHEDULED).is_some());
-    let is_failed = |backup: &&&Shared<Backup>| !is_open(backup) && taken(backup).is_none();
+    let is_failed = |backup: &&&Shared<DatabaseBackup>| !is_open(backup) && taken(backup).is_none();
     let old = scheduled.iter().rev().filter(is_failed).skip(FAILURES_KEPT);
     step.acts
         .extend(old.map(|backup| Act::Drop((*backup).clone())));
 
     let last = scheduled.iter().rfind(|backup| taken(backup).is_some());
     // A schedule that cannot be read is told of, and keeps nobody from the first backup.
-    let is_time =
-        last.is_none_or(|last| next(schedule, made(last)).is_ok_and(|next| next <= facts.now));
+    let is_time = last
+        .is_none_or(|last| next(subject, schedule, made(last)).is_ok_and(|next| next <= facts.now));
     let failures: Vec<_> = scheduled.iter().rev().take_while(is_failed).collect();
     let failed = failures
         .first()
@@ -69,6 +77,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     };
     let is_time = is_due(
         facts,
+        subject,
         &subject.own(facts),
         &settings.policy.schedule,
         lacks_base(facts, subject)
@@ -78,7 +87,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             || super::preflight::is_log_too_long(facts, subject),
         step,
     );
-    let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store).is_ok();
+    let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store_name).is_ok();
     if !is_possible || !is_time {
         return;
     }
@@ -99,12 +108,8 @@ pub(super) fn order(
     let database = subject.wanted.name.clone();
     let kind = class.map_or("", |_| "-snapshot");
     let name = format!("{database}{kind}-{}", facts.now.strftime("%Y%m%d-%H%M"));
-    let spec = BackupSpec {
-        database,
-        store: None,
-        volume_snapshot_class: class.cloned(),
-    };
-    let mut backup = Backup::new(&name, spec);
+    let spec = DatabaseBackupSpec::new(database, class.cloned());
+    let mut backup = DatabaseBackup::new(&name, spec);
     backup.metadata.namespace = Some(subject.wanted.namespace.clone());
     backup
         .labels_mut()
@@ -123,11 +128,11 @@ fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 /// Whether a link has replaced the data since the newest backup began.
 pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let status = subject.database().status.as_ref();
-    let seeded = status.and_then(|it| it.link.as_ref()?.seeded_at.as_ref());
+    let seeded = status.and_then(|it| it.link.as_ref()?.last_seed_time.as_ref());
     let own = subject.own(facts);
     seeded.is_some_and(|at| {
         own.iter()
             .filter_map(|it| taken(it))
-            .all(|it| it.started < *at)
+            .all(|it| it.start_time < *at)
     })
 }

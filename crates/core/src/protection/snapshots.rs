@@ -1,4 +1,4 @@
-//! Backups that are VolumeSnapshots of the leader's volume (SPEC §5.6). The VolumeSnapshots are the truth, and Backups
+//! Backups that are VolumeSnapshots of the leader's volume (SPEC §5.6). The VolumeSnapshots are the truth, and DatabaseBackups
 //! their mirror.
 //!
 //! Invariants: one counts only if its member has led until it was cut, for any other volume may be amid a copy. Only
@@ -6,10 +6,10 @@
 //! nobody is about to restore.
 
 use backlot_api::Reason;
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_api::protection::{RestoreFrom, Volume, VolumeSnapshots};
 use backlot_api::volume_snapshot::{Content, Source, VolumeSnapshotSpec};
-use backlot_api::{Backup, Shared, VolumeSnapshot, labels};
+use backlot_api::{DatabaseBackup, Shared, VolumeSnapshot, labels};
 use backlot_standard::backup::Consistency;
 use backlot_standard::status::MemberStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -54,10 +54,11 @@ fn is_possible(subject: Subject<'_>) -> Result<(), Refusal> {
 }
 
 /// Backups of this cluster, the oldest first.
-fn own<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Vec<&'a Shared<Backup>> {
+fn own<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Vec<&'a Shared<DatabaseBackup>> {
     let uid = Some(&subject.wanted.cluster_uid);
-    let is_own =
-        |it: &&Shared<Backup>| it.status.as_ref().and_then(|it| it.cluster_uid.as_ref()) == uid;
+    let is_own = |it: &&Shared<DatabaseBackup>| {
+        it.status.as_ref().and_then(|it| it.cluster_uid.as_ref()) == uid
+    };
     let mut own: Vec<_> = facts.backups.iter().filter(is_own).collect();
     own.sort_by_key(|backup| made(backup));
     own
@@ -70,7 +71,7 @@ fn named<'a>(facts: &Facts<'a>, name: &str) -> Option<&'a Shared<VolumeSnapshot>
         .find(|it| it.name_any() == name)
 }
 
-/// Moves open Backups on, and removes what is left of others.
+/// Moves open DatabaseBackups on, and removes what is left of others.
 pub(super) fn finish(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     step.needs_volume_snapshots |= !facts.backups.is_empty();
     for backup in facts.backups {
@@ -94,7 +95,10 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     };
     let own = own(facts, subject);
     let may_begin = subject.is_ready() || own.iter().any(|it| taken(it).is_some());
-    let is_offered = facts.offers.snapshot_class(&settings.class_name).is_ok();
+    let is_offered = facts
+        .offers
+        .snapshot_class(&settings.volume_snapshot_class_name)
+        .is_ok();
     // One that a person has asked for may wait for long.
     let mut scheduled = facts.backups.to_vec();
     scheduled.retain(|it| label(it, labels::SCHEDULED).is_some());
@@ -102,11 +106,16 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         backups: &scheduled,
         ..*facts
     };
-    if schedule::is_due(&of_schedule, &own, &settings.schedule, false, step)
+    if schedule::is_due(&of_schedule, subject, &own, &settings.schedule, false, step)
         && may_begin
         && is_offered
     {
-        schedule::order(facts, subject, Some(&settings.class_name), step);
+        schedule::order(
+            facts,
+            subject,
+            Some(&settings.volume_snapshot_class_name),
+            step,
+        );
     }
     let is_scheduled = |it: &&Shared<VolumeSnapshot>| {
         belongs_to(*it, &subject.wanted.cluster_uid)
@@ -117,12 +126,12 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let mut good: Vec<_> = all.iter().filter(is_scheduled).collect();
     good.sort_by_key(|it| std::cmp::Reverse(it.cut_by()));
     // One at a time: those that cannot be deleted must not crowd out other acts.
-    let mut old = good.into_iter().skip(settings.keep as usize);
+    let mut old = good.into_iter().skip(settings.retention_count as usize);
     let old = old.rfind(|it| !facts.snapshots_in_use.contains(&it.name_any()));
     step.acts.extend(old.cloned().map(Act::Release));
 }
 
-/// One that will never count: its Backup went, or failed, before it was cut.
+/// One that will never count: its DatabaseBackup went, or failed, before it was cut.
 fn abandoned<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Option<&'a Shared<VolumeSnapshot>> {
     facts.volume_snapshots?.iter().find(|it| {
         let backup = facts
@@ -141,7 +150,7 @@ fn abandoned<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Option<&'a Shared<V
     })
 }
 
-fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &Backup, step: &mut Step) {
+fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &DatabaseBackup, step: &mut Step) {
     step.again = Some(SOON);
     let mut status = backup.status.clone().unwrap_or_default();
     let uid = status
@@ -154,7 +163,7 @@ fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &Backup, step: &mut Ste
                 facts,
                 subject,
                 (backup, snapshot),
-                &mut status.taken,
+                &mut status.result,
                 &mut acts,
             ),
             None => begin(facts, subject, backup, &mut acts),
@@ -175,8 +184,8 @@ fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &Backup, step: &mut Ste
     step.acts.extend(acts);
 }
 
-/// What a Backup has said last.
-fn said(backup: &Backup) -> String {
+/// What a DatabaseBackup has said last.
+fn said(backup: &DatabaseBackup) -> String {
     let told = find(conditions_of(backup), "Complete");
     told.map_or("the operator was away".to_owned(), |it| it.message.clone())
 }
@@ -184,7 +193,7 @@ fn said(backup: &Backup) -> String {
 fn begin(
     facts: &Facts<'_>,
     subject: Subject<'_>,
-    backup: &Backup,
+    backup: &DatabaseBackup,
     acts: &mut Vec<Act>,
 ) -> Result<State, Refusal> {
     if since(made(backup), facts.now) > CUT {
@@ -197,7 +206,7 @@ fn begin(
         subject.wanted,
         backup
             .spec
-            .volume_snapshot_class
+            .volume_snapshot_class_name
             .clone()
             .unwrap_or_default(),
     );
@@ -250,7 +259,7 @@ fn begin(
     Ok(State::Open(Reason::Waiting, why))
 }
 
-fn content(subject: Subject<'_>, backup: &Backup, leader: &MemberStatus) -> Content {
+fn content(subject: Subject<'_>, backup: &DatabaseBackup, leader: &MemberStatus) -> Content {
     Content {
         backup: backup.uid().unwrap_or_default(),
         engine: subject.wanted.manifest.engine.clone(),
@@ -266,8 +275,8 @@ fn content(subject: Subject<'_>, backup: &Backup, leader: &MemberStatus) -> Cont
 fn watch(
     facts: &Facts<'_>,
     subject: Subject<'_>,
-    (backup, snapshot): (&Backup, &Shared<VolumeSnapshot>),
-    taken: &mut Option<Taken>,
+    (backup, snapshot): (&DatabaseBackup, &Shared<VolumeSnapshot>),
+    taken: &mut Option<BackupResult>,
     acts: &mut Vec<Act>,
 ) -> Result<State, Refusal> {
     let content = snapshot
@@ -276,7 +285,7 @@ fn watch(
     let is_taken = || {
         refuse(
             Reason::NameConflict,
-            "a VolumeSnapshot of this name is of another Backup; choose another name",
+            "a VolumeSnapshot of this name is of another DatabaseBackup; choose another name",
         )
     };
     let content = content.ok_or_else(is_taken)?;
@@ -287,11 +296,11 @@ fn watch(
         };
     }
     if let Some(moment) = snapshot.moment() {
-        *taken = Some(Taken {
+        *taken = Some(BackupResult {
             snapshot: snapshot.name_any(),
             member: content.member.clone(),
-            started: moment.clone(),
-            finished: Time(facts.now),
+            start_time: moment.clone(),
+            completion_time: Time(facts.now),
             bytes: size(snapshot),
             stored_bytes: 0,
             consistency: Consistency::Exact,
@@ -337,7 +346,7 @@ fn size(snapshot: &VolumeSnapshot) -> u64 {
 /// The moment of the newest.
 pub(super) fn last(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
     let own = own(facts, subject).into_iter();
-    own.filter_map(|backup| Some(taken(backup)?.started.clone()))
+    own.filter_map(|backup| Some(taken(backup)?.start_time.clone()))
         .max()
 }
 
@@ -355,13 +364,19 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
             .as_ref()
             .map_or(Ok(()), |_| Err(refusal));
     }
-    facts.offers.snapshot_class(&settings.class_name)?;
+    facts
+        .offers
+        .snapshot_class(&settings.volume_snapshot_class_name)?;
     let own = own(facts, subject);
     let mut scheduled = own
         .iter()
         .filter(|it| label(**it, labels::SCHEDULED).is_some());
     let newest = scheduled.clone().next_back();
-    let due = schedule::next(&settings.schedule, newest.map_or(facts.now, |it| made(it)))?;
+    let due = schedule::next(
+        subject,
+        &settings.schedule,
+        newest.map_or(facts.now, |it| made(it)),
+    )?;
     if let Some(failed) = scheduled
         .rfind(|it| !is_open(it))
         .filter(|it| taken(it).is_none())
@@ -387,28 +402,28 @@ pub(super) fn chosen(
     from: &RestoreFrom,
     step: &mut Step,
 ) -> Result<Option<Volume>, Refusal> {
-    let (Some(name), wanted) = (&from.volume_snapshot, subject.wanted) else {
+    let (Some(name), wanted) = (&from.volume_snapshot_name, subject.wanted) else {
         return Ok(None);
     };
     let refused = |why: &str| {
         refuse(
             Reason::SnapshotNotFound,
-            format!("spec.restoreFrom.volumeSnapshot: {why}"),
+            format!("spec.restoreFrom.volumeSnapshotName: {why}"),
         )
     };
     step.needs_volume_snapshots = true;
     is_possible(subject)?;
     facts.volume_snapshots.ok_or_else(|| refused(UNKNOWN))?;
     let source = from
-        .database
+        .database_name
         .strip_prefix(&format!("{}/", wanted.namespace));
-    let source = source.unwrap_or(&from.database);
+    let source = source.unwrap_or(&from.database_name);
     let snapshot = named(facts, name).filter(|it| label(*it, labels::DATABASE) == Some(source));
     let (snapshot, content) = snapshot
         .and_then(|it| Some((it, it.content()?)))
         .ok_or_else(|| {
             refused(&format!(
-                "this namespace has no {name} of {source}; see kubectl get backups"
+                "this namespace has no {name} of {source}; see kubectl get databasebackups"
             ))
         })?;
     let moment = snapshot
@@ -425,9 +440,12 @@ pub(super) fn chosen(
     } else if sizes.map(|it| it.storage_bytes).min() < Some(least) {
         let least = quantity::show_bytes(least);
         format!("it needs a spec.storage.size of {least} or more")
-    } else if from.time.is_some() && !content.has_log {
+    } else if from.target_time.is_some() && !content.has_log {
         "no log was archived when it was made, so no time can be had from it".to_owned()
-    } else if from.time.is_some_and(|time| since(cut_by, time) < SKEW) {
+    } else if from
+        .target_time
+        .is_some_and(|time| since(cut_by, time) < SKEW)
+    {
         format!("it may hold writes until {cut_by:.0}; a time must be {SKEW} seconds later or more")
     } else {
         return Ok(Some(Volume {

@@ -28,7 +28,7 @@ pub struct Offers<'a> {
 impl<'a> Offers<'a> {
     fn offered(self) -> impl Iterator<Item = &'a Shared<BackupStore>> {
         self.stores.iter().filter(move |store| {
-            let selector = Selector::try_from(store.spec.namespaces.clone());
+            let selector = Selector::try_from(store.spec.namespace_selector.clone());
             selector.is_ok_and(|selector| selector.matches(self.labels))
         })
     }
@@ -56,16 +56,16 @@ impl<'a> Offers<'a> {
         self,
         from: &RestoreFrom,
     ) -> Result<(&'a Shared<BackupStore>, String), Refusal> {
-        let (store, own) = (self.store(&from.store)?, self.namespace);
+        let (store, own) = (self.store(&from.store_name)?, self.namespace);
         let (namespace, name) = from
-            .database
+            .database_name
             .split_once('/')
-            .unwrap_or((own, &from.database));
+            .unwrap_or((own, &from.database_name));
         if namespace != own && !self.may_copy(store, namespace) {
-            let store = &from.store;
+            let store = &from.store_name;
             let message = format!(
-                "spec.restoreFrom.database: backups of namespace {namespace} are not for {own}. An administrator \
-                 allows it in spec.copies of BackupStore {store}"
+                "spec.restoreFrom.databaseName: backups of namespace {namespace} are not for {own}. An administrator \
+                 allows it in spec.restoreGrants of BackupStore {store}"
             );
             return Err(refuse(Reason::RestoreNotGranted, message));
         }
@@ -74,10 +74,13 @@ impl<'a> Offers<'a> {
 
     /// Whether the store lets this namespace restore all backups stored under the namespace name `from`.
     pub(super) fn may_copy(self, store: &BackupStore, from: &str) -> bool {
-        store.spec.copies.iter().any(|it| {
-            it.from == from
-                && it.to == self.namespace
-                && it.to_uid.as_ref().is_none_or(|uid| uid == self.uid)
+        store.spec.restore_grants.iter().any(|it| {
+            it.from_namespace == from
+                && it.to_namespace == self.namespace
+                && it
+                    .to_namespace_uid
+                    .as_ref()
+                    .is_none_or(|uid| uid == self.uid)
         })
     }
 
@@ -85,14 +88,14 @@ impl<'a> Offers<'a> {
     pub(super) fn snapshot_class(self, class: &String) -> Result<(), Refusal> {
         if self
             .offered()
-            .any(|it| it.spec.volume_snapshot_classes.contains(class))
+            .any(|it| it.spec.volume_snapshot_class_names.contains(class))
         {
             return Ok(());
         }
         let namespace = self.namespace;
         let message = format!(
             "VolumeSnapshotClass {class} is not offered to namespace {namespace}. An administrator lists it in \
-             spec.volumeSnapshotClasses of a BackupStore"
+             spec.volumeSnapshotClassNames of a BackupStore"
         );
         Err(refuse(Reason::SnapshotClassNotFound, message))
     }
@@ -103,9 +106,12 @@ impl<'a> Offers<'a> {
             return None;
         }
         self.offered().find_map(|store| {
-            let policy = store.spec.default.clone()?;
+            let policy = store.spec.default_policy.clone()?;
             let store = store.name_any();
-            Some(BackupSettings { store, policy })
+            Some(BackupSettings {
+                store_name: store,
+                policy,
+            })
         })
     }
 }

@@ -2,10 +2,10 @@
 //! has read it back.
 
 use backlot_api::Reason;
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_api::job::{Order, Outcome, Task};
-use backlot_api::protection::{BackupSettings, Keep};
-use backlot_api::{Backup, BackupStatus, BackupStore, Shared, labels};
+use backlot_api::protection::{BackupSettings, Retention};
+use backlot_api::{BackupStore, DatabaseBackup, DatabaseBackupStatus, Shared, labels};
 use backlot_standard::backup::{Method, Source};
 use backlot_standard::status::MemberStatus;
 use k8s_openapi::api::core::v1::Pod;
@@ -29,7 +29,7 @@ pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
     for backup in facts.backups.iter().filter(|backup| is_open(backup)) {
         let message = format!(
             "spec.database: there is no Database {}",
-            backup.spec.database
+            backup.spec.database_name
         );
         if since(made(backup), facts.now) < 30 {
             step.again = Some(SOON);
@@ -55,7 +55,7 @@ pub(super) enum State {
 /// Moves the oldest open backup on.
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     let open = facts.backups.iter().filter(|backup| is_open(backup));
-    let waits = |backup: &Backup| mover::run(facts, &job(backup)).is_none();
+    let waits = |backup: &DatabaseBackup| mover::run(facts, &job(backup)).is_none();
     let Some(backup) = open
         .clone()
         .min_by_key(|it| (waits(it), made(it), it.name_any()))
@@ -67,15 +67,15 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     {
         let state = State::Open(
             Reason::Waiting,
-            format!("Backup {} comes first", backup.name_any()),
+            format!("DatabaseBackup {} comes first", backup.name_any()),
         );
-        record(facts, later, BackupStatus::default(), &state, step);
+        record(facts, later, DatabaseBackupStatus::default(), &state, step);
     }
     let mut status = backup.status.clone().unwrap_or_default();
-    let usual = subject.settings.map(|settings| &settings.store);
-    status.store = status
-        .store
-        .or(backup.spec.store.as_ref().or(usual).cloned());
+    let usual = subject.settings.map(|settings| &settings.store_name);
+    status.store_name = status
+        .store_name
+        .or(backup.spec.store_name.as_ref().or(usual).cloned());
     status
         .cluster_uid
         .get_or_insert(subject.wanted.cluster_uid.clone());
@@ -93,7 +93,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             forget(facts, &status, kept.as_deref(), step);
             let message = summary(&taken, warning);
             status.namespace_uid = Some(facts.offers.uid.to_owned());
-            status.taken = Some(*taken);
+            status.result = Some(*taken);
             State::Complete(message)
         }
         Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), _)) => {
@@ -114,7 +114,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     record(facts, backup, status, &state, step);
 }
 
-fn job(backup: &Backup) -> String {
+fn job(backup: &DatabaseBackup) -> String {
     format!("backup-{}", backup.uid().unwrap_or_default())
 }
 
@@ -142,8 +142,8 @@ pub(super) fn is_running(subject: Subject<'_>) -> Result<(), Refusal> {
 /// Whether Database and store are those for which a backup was begun, and the former runs.
 fn is_still_meant(
     subject: Subject<'_>,
-    backup: &Backup,
-    status: &BackupStatus,
+    backup: &DatabaseBackup,
+    status: &DatabaseBackupStatus,
 ) -> Result<(), Refusal> {
     if status.cluster_uid.as_ref() != Some(&subject.wanted.cluster_uid) {
         return Err(refuse(
@@ -152,8 +152,8 @@ fn is_still_meant(
         ));
     }
     is_running(subject)?;
-    let usual = subject.settings.map(|settings| &settings.store);
-    if backup.spec.store.is_none() && usual.is_some() && usual != status.store.as_ref() {
+    let usual = subject.settings.map(|settings| &settings.store_name);
+    if backup.spec.store_name.is_none() && usual.is_some() && usual != status.store_name.as_ref() {
         return Err(refuse(
             Reason::BackupFailed,
             "the Database has got another store meanwhile",
@@ -166,8 +166,8 @@ fn is_still_meant(
 fn begin(
     facts: &Facts<'_>,
     subject: Subject<'_>,
-    backup: &Backup,
-    status: &BackupStatus,
+    backup: &DatabaseBackup,
+    status: &DatabaseBackupStatus,
     step: &mut Step,
 ) -> Result<State, Refusal> {
     let method = method(subject)?;
@@ -175,12 +175,12 @@ fn begin(
     let unnamed = || {
         refuse(
             Reason::StoreNotFound,
-            "spec.store: name a BackupStore here (--store), or in spec.backup of the Database",
+            "spec.storeName: name a BackupStore here (--store), or in spec.backup of the Database",
         )
     };
     let store = facts
         .offers
-        .store(status.store.as_deref().ok_or_else(unnamed)?)?;
+        .store(status.store_name.as_deref().ok_or_else(unnamed)?)?;
     let members = sources(subject, method);
     let run = mover::run(facts, &job(backup));
     let why = if members.is_empty() {
@@ -190,13 +190,13 @@ fn begin(
         let why = format!(
             "BackupStore {} takes {} at once",
             store.name_any(),
-            store.spec.at_once
+            store.spec.max_concurrent_backups
         );
         return Ok(State::Open(Reason::Waiting, why));
     } else if backup
         .status
         .as_ref()
-        .is_none_or(|known| known.store != status.store)
+        .is_none_or(|known| known.store_name != status.store_name)
     {
         // Where it goes is written down before anything goes there.
         return Ok(State::Open(Reason::Starting, "the mover starts".to_owned()));
@@ -251,7 +251,7 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
     });
     let is_own =
         |pod: &Pod| names::moved(&pod.name_any()).is_some_and(|it| it.0 == facts.offers.namespace);
-    let slots = store.spec.at_once as usize;
+    let slots = store.spec.max_concurrent_backups as usize;
     if writing.clone().any(|pod| is_own(pod)) {
         // The other half is reserved for namespaces with no running backup.
         return writing.count() >= slots / 2;
@@ -266,7 +266,7 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
 fn order(
     facts: &Facts<'_>,
     subject: Subject<'_>,
-    backup: &Backup,
+    backup: &DatabaseBackup,
     method: &Method,
     store: &BackupStore,
 ) -> Order {
@@ -278,7 +278,7 @@ fn order(
             && (facts.trial.is_some() || last.is_some_and(|it| it.status == "False"))
     };
     let settings = subject.settings.filter(|it| {
-        it.store == store.name_any() && !is_doubted(it) && !staging::is_announced(database)
+        it.store_name == store.name_any() && !is_doubted(it) && !staging::is_announced(database)
     });
     let groups = database.status.as_ref().map(|status| &status.groups);
     Order {
@@ -302,16 +302,16 @@ fn order(
             .as_ref()
             .and_then(|it| it.segment_names.clone()),
         log_archive: settings.map(|settings| settings.policy.log_archive),
-        keep: settings.map(|settings| settings.policy.keep.unwrap_or(Keep::USUAL)),
+        keep: settings.map(|settings| settings.policy.retention.unwrap_or(Retention::DEFAULT)),
     }
 }
 
 /// Deletes the objects of backups that the store has no more.
-fn forget(facts: &Facts<'_>, of: &BackupStatus, kept: Option<&[String]>, step: &mut Step) {
-    let is_gone = |backup: &&Shared<Backup>| {
+fn forget(facts: &Facts<'_>, of: &DatabaseBackupStatus, kept: Option<&[String]>, step: &mut Step) {
+    let is_gone = |backup: &&Shared<DatabaseBackup>| {
         backup.status.as_ref().is_some_and(|status| {
-            let named = status.taken.as_ref().zip(kept);
-            (&status.store, &status.cluster_uid) == (&of.store, &of.cluster_uid)
+            let named = status.result.as_ref().zip(kept);
+            (&status.store_name, &status.cluster_uid) == (&of.store_name, &of.cluster_uid)
                 && named.is_some_and(|(taken, kept)| !kept.contains(&taken.snapshot))
         })
     };
@@ -319,14 +319,14 @@ fn forget(facts: &Facts<'_>, of: &BackupStatus, kept: Option<&[String]>, step: &
         .extend(facts.backups.iter().filter(is_gone).cloned().map(Act::Drop));
 }
 
-fn summary(taken: &Taken, warning: Option<String>) -> String {
+fn summary(taken: &BackupResult, warning: Option<String>) -> String {
     let size = |bytes: u64| match bytes {
         ..0x10_0000 => format!("{} KiB", bytes.div_ceil(1 << 10)),
         0x10_0000..0x2_8000_0000 => format!("{} MiB", bytes >> 20),
         _ => format!("{} GiB", bytes >> 30),
     };
     let (all, new) = (size(taken.bytes), size(taken.stored_bytes));
-    let seconds = since(taken.started.0, taken.finished.0);
+    let seconds = since(taken.start_time.0, taken.completion_time.0);
     let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
         "{all} in {seconds} s, {new} more in the store{}",
@@ -336,8 +336,8 @@ fn summary(taken: &Taken, warning: Option<String>) -> String {
 
 pub(super) fn record(
     facts: &Facts<'_>,
-    backup: &Backup,
-    mut status: BackupStatus,
+    backup: &DatabaseBackup,
+    mut status: DatabaseBackupStatus,
     state: &State,
     step: &mut Step,
 ) {
@@ -363,7 +363,7 @@ pub(super) fn record(
             .acts
             .iter()
             .position(|act| matches!(act, Act::Start(_)));
-        let recorded = Act::Record(Box::new(Backup {
+        let recorded = Act::Record(Box::new(DatabaseBackup {
             status,
             ..backup.clone()
         }));

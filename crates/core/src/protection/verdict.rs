@@ -29,7 +29,7 @@ pub(super) fn tell(
     let own = subject.own(facts);
     let ends = || {
         own.iter()
-            .filter_map(|backup| Some(taken(backup)?.finished.clone()))
+            .filter_map(|backup| Some(taken(backup)?.completion_time.clone()))
     };
     let trials = own
         .iter()
@@ -39,21 +39,21 @@ pub(super) fn tell(
         .map(|it| it.last_transition_time.clone());
     let log = log(subject);
     let told = status.backup.get_or_insert_default();
-    told.last_backup = ends().max();
-    told.last_volume_snapshot = snapshots::last(of_snapshots, subject);
-    told.recoverable_from = log_start(facts, subject).or(ends().min());
-    told.last_verified_restore = verified.max().max(told.last_verified_restore.take());
+    told.last_backup_time = ends().max();
+    told.last_volume_snapshot_time = snapshots::last(of_snapshots, subject);
+    told.earliest_restore_time = log_start(facts, subject).or(ends().min());
+    told.last_verification_time = verified.max().max(told.last_verification_time.take());
     let has_log = own
         .iter()
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
     let before_gap = archive_problem(facts, subject).and_then(|it| time(it.recoverable_to?));
-    told.recoverable_to = match log.filter(|_| has_log) {
+    told.latest_restore_time = match log.filter(|_| has_log) {
         _ if before_gap.is_some() => before_gap,
         Some(LogState::Current) => None,
         Some(LogState::Behind(until)) => time(until).max(ends().max()),
         Some(LogState::New) | None => ends().max(),
     };
-    let verified = told.last_verified_restore.clone();
+    let verified = told.last_verification_time.clone();
     let Some(settings) = subject.settings else {
         return status
             .conditions
@@ -112,13 +112,13 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
     {
         // The failed check may have hidden another problem. Nothing becomes overdue during a stop.
         let at_stop = Facts {
-            now: stop.requested_at.0,
+            now: stop.request_time.0,
             ..*facts
         };
         let verified = status
             .backup
             .as_ref()
-            .and_then(|it| it.last_verified_restore.clone());
+            .and_then(|it| it.last_verification_time.clone());
         let verdict = trials_of(&at_stop, subject, settings, verified)
             .and(preflight::is_restorable(&at_stop, subject))
             .and(backups(&at_stop, subject, settings));
@@ -132,8 +132,8 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
         status
             .backup
             .get_or_insert_default()
-            .recoverable_to
-            .get_or_insert(stop.requested_at);
+            .latest_restore_time
+            .get_or_insert(stop.request_time);
     }
     if !stop.log_archived || stop.final_archive_failed {
         subject.say(
@@ -154,7 +154,7 @@ fn backups(
     settings: &BackupSettings,
 ) -> Result<String, Refusal> {
     taking::method(subject)?;
-    let store = facts.offers.store(&settings.store)?;
+    let store = facts.offers.store(&settings.store_name)?;
     let probe = store
         .status
         .as_ref()
@@ -162,7 +162,7 @@ fn backups(
     if let Some(failed) = probe.filter(|it| it.reason == Reason::StoreFailed) {
         return Err(refuse(
             Reason::StoreFailed,
-            format!("BackupStore {}: {}", settings.store, failed.message),
+            format!("BackupStore {}: {}", settings.store_name, failed.message),
         ));
     }
     let own = subject.own(facts);
@@ -171,6 +171,7 @@ fn backups(
         .rev()
         .find_map(|backup| Some((backup, taken(backup)?)));
     let due = schedule::next(
+        subject,
         &settings.policy.schedule,
         newest.map_or(facts.now, |it| made(it.0)),
     )?;
@@ -201,13 +202,15 @@ fn backups(
             format!("the first backup is not complete{why}"),
         ));
     };
-    if since(due, facts.now) > schedule::GRACE + since(newest.started.0, newest.finished.0) {
+    if since(due, facts.now)
+        > schedule::GRACE + since(newest.start_time.0, newest.completion_time.0)
+    {
         return Err(refuse(
             Reason::BackupOverdue,
             format!("the backup of {due} is not complete{why}"),
         ));
     }
-    Ok(format!("last backup at {}", newest.finished.0))
+    Ok(format!("last backup at {}", newest.completion_time.0))
 }
 
 fn archive(
@@ -235,7 +238,7 @@ fn archive(
         let message = format!("{}. A new backup is taken automatically", problem.message);
         return Err(refuse(Reason::ArchiveDamaged, message));
     }
-    let pod = names::archiver(facts.offers.namespace, &settings.store);
+    let pod = names::archiver(facts.offers.namespace, &settings.store_name);
     let hint = format!(
         "kubectl logs -n {} {pod}",
         subject.snapshot.operator.namespace
@@ -284,7 +287,7 @@ fn trials_of(
     let own = subject.own(facts);
     let mut ends = own
         .iter()
-        .filter_map(|backup| Some(taken(backup)?.finished.0));
+        .filter_map(|backup| Some(taken(backup)?.completion_time.0));
     // A backup is tried once, so a trial is due only when there is a newer one.
     let untried = ends.find(|end| verified.as_ref().is_none_or(|verified| *end > verified.0));
     if untried.is_some_and(|end| since(end, facts.now) > 2 * verifying::seconds(interval)) {

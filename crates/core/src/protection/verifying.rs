@@ -4,9 +4,9 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
-use backlot_api::protection::{BackupSettings, Interval, RestoreFrom};
+use backlot_api::protection::{BackupSettings, RestoreFrom, VerificationInterval};
 use backlot_api::reason::has_reason;
-use backlot_api::{Backup, Database, DatabaseSpec, labels};
+use backlot_api::{Database, DatabaseBackup, DatabaseSpec, labels};
 use backlot_standard::backup::LogState;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -16,7 +16,7 @@ use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say,
 use crate::quantity::show_bytes;
 use crate::volumes;
 
-/// Condition of a Backup.
+/// Condition of a DatabaseBackup.
 pub(super) const VERIFIED: &str = "Verified";
 const DAY: i64 = 86_400;
 
@@ -29,10 +29,10 @@ pub fn trial_name(database: &Database) -> String {
     )
 }
 
-pub(super) fn seconds(interval: Interval) -> i64 {
+pub(super) fn seconds(interval: VerificationInterval) -> i64 {
     match interval {
-        Interval::Daily => DAY,
-        Interval::Weekly => 7 * DAY,
+        VerificationInterval::Daily => DAY,
+        VerificationInterval::Weekly => 7 * DAY,
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .settings
         .and_then(|it| Some((it, it.policy.verify?)));
     let own = subject.own(facts);
-    let is_untried = |backup: &Backup| find(conditions_of(backup), VERIFIED).is_none();
+    let is_untried = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
     if let Some(trial) = facts.trial {
         let mut owners = trial.owner_references().iter();
         if !owners.any(|owner| Some(&owner.uid) == subject.database().metadata.uid.as_ref()) {
@@ -60,7 +60,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             .spec
             .restore_from
             .as_ref()
-            .and_then(|from| from.backup.as_ref());
+            .and_then(|from| from.backup_name.as_ref());
         let backup = own
             .iter()
             .find(|it| taken(it).is_some_and(|it| Some(&it.snapshot) == tried));
@@ -84,7 +84,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let last = last(facts, subject);
     let time = last
         .map(|it| &it.last_transition_time)
-        .max(status.and_then(|it| it.last_verified_restore.as_ref()));
+        .max(status.and_then(|it| it.last_verification_time.as_ref()));
     let has_failed = last.is_some_and(|last| last.status == "False");
     if !has_failed && time.is_some_and(|time| since(time.0, facts.now) < seconds(interval)) {
         return;
@@ -99,7 +99,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     }
     let now = Timestamp::from_second(facts.now.as_second()).unwrap_or(facts.now);
     let base = taken(newest).filter(|it| has_log && it.log_from.is_some());
-    let replay_until = base.map(|it| it.finished.0.max(now));
+    let replay_until = base.map(|it| it.completion_time.0.max(now));
     step.acts.push(Act::Try(Box::new(trial(
         subject,
         settings,
@@ -109,7 +109,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
 }
 
 /// What a trial has shown, once it has.
-fn judge(facts: &Facts<'_>, backup: &Backup, trial: &Database) -> Option<Act> {
+fn judge(facts: &Facts<'_>, backup: &DatabaseBackup, trial: &Database) -> Option<Act> {
     let of_trial = trial.status.as_ref();
     let restored = of_trial.and_then(|status| find(&status.conditions, RESTORED));
     let is_over = |it: &&Condition| {
@@ -143,7 +143,7 @@ fn judge(facts: &Facts<'_>, backup: &Backup, trial: &Database) -> Option<Act> {
 fn trial(
     subject: Subject<'_>,
     settings: &BackupSettings,
-    backup: &Backup,
+    backup: &DatabaseBackup,
     replay_until: Option<Timestamp>,
 ) -> Database {
     let (database, wanted) = (subject.database(), subject.wanted);
@@ -170,16 +170,16 @@ fn trial(
         deletion_policy: DeletionPolicy::Delete,
         backup: None,
         restore_from: Some(RestoreFrom {
-            store: settings.store.clone(),
-            database: wanted.name.clone(),
-            backup: taken(backup).map(|taken| taken.snapshot.clone()),
-            time: replay_until,
+            store_name: settings.store_name.clone(),
+            database_name: wanted.name.clone(),
+            backup_name: taken(backup).map(|taken| taken.snapshot.clone()),
+            target_time: replay_until,
             ..RestoreFrom::default()
         }),
         ..source.clone()
     };
     if wanted.growth.is_some() {
-        // As large as the source has grown; `max` is not below that.
+        // As large as the source has grown; `maxSize` is not below that.
         let claims = subject
             .snapshot
             .objects
@@ -191,11 +191,11 @@ fn trial(
             .map(|bytes| show_bytes(bytes).as_str().into())
             .or(spec.storage.size);
         spec.components
-            .values_mut()
-            .for_each(|it| it.storage_size = None);
+            .iter_mut()
+            .for_each(|it| it.storage.size = None);
     }
     spec.components
-        .values_mut()
+        .iter_mut()
         .filter(|_| !is_spread)
         .for_each(|component| component.members = None);
     let mut trial = Database::new(&trial_name(database), spec);

@@ -75,8 +75,8 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status.unapplied_settings = followed
         .map(|it| it.unapplied_settings.clone())
         .unwrap_or_default();
-    status.plan.clone_from(&plan.held);
-    status.last_approved = validation.approved.clone().or(status.last_approved);
+    status.pending_plan.clone_from(&plan.held);
+    status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
     note_leader(&mut status, now);
     status.warnings = warnings::collect(snapshot);
     status.observed_generation = generation;
@@ -114,8 +114,8 @@ fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
     {
         status.last_leader = Some(LastLeader {
             member,
-            after: last,
-            since: Time(now),
+            previous_member: last,
+            start_time: Time(now),
         });
     }
 }
@@ -139,7 +139,7 @@ fn followed(
     } = Members::of(snapshot, &wanted.manifest, &plan.groups);
     let wants: usize = wanted.components.iter().map(|it| it.members as usize).sum();
     let first = |kind| plan.activities.iter().find(|it| it.kind == kind);
-    let is_new = plan.groups.iter().any(|group| !group.founded);
+    let is_new = plan.groups.iter().any(|group| !group.bootstrapped);
     let is_changing = joined.len() < all || plan.groups.iter().any(|it| !it.changes.is_empty());
     let engine = verdict::engine(snapshot, &joined, is_changing);
     let is_urgent = |it: &&Activity| {
@@ -184,7 +184,8 @@ fn followed(
         available,
     ];
     let status = DatabaseStatus {
-        ready_members: Some(format!("{ready}/{wants}")),
+        ready_members: u32::try_from(ready).ok(),
+        desired_members: u32::try_from(wants).ok(),
         leader: leader.filter(|_| has_leader(wanted)),
         summary: Some(summary),
         ..planned(snapshot, wanted, plan, previous)
@@ -252,7 +253,7 @@ fn planned(
         }),
         link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
         secret_serial: credentials::highest_serial(snapshot),
-        requests: adoption::requests(snapshot, wanted),
+        processed_requests: adoption::requests(snapshot, wanted),
         groups: dated(&plan.groups, snapshot.now),
         rotation: plan.rotation.clone().or(previous.rotation.clone()),
         tls: plan
@@ -351,7 +352,7 @@ fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
 fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
     let mut groups = groups.to_vec();
     for change in groups.iter_mut().flat_map(|group| &mut group.changes) {
-        change.since.get_or_insert(Time(now));
+        change.start_time.get_or_insert(Time(now));
     }
     groups
 }
@@ -388,6 +389,7 @@ fn stopping(
 fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
     DatabaseStatus {
         ready_members: None,
+        desired_members: None,
         leader: None,
         ..previous
     }

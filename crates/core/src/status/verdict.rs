@@ -86,10 +86,11 @@ fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
 
 /// Whether a client can read from a Database whose link lets none write.
 fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
-    let (name, peer) = (&link.half.link, &link.half.peer);
+    let (name, peer) = (&link.half.link_name, &link.half.peer);
     let mut members = snapshot.agents.values().filter_map(Observed::known);
     if link.role() != LinkRole::Mirror {
-        let message = format!("the link {name} lets no client write; kubectl get linkhalf");
+        let message =
+            format!("the link {name} lets no client write; kubectl get localdatabaselink");
         let reason = if link.role() == LinkRole::Seeding {
             Reason::Seeding
         } else {
@@ -293,7 +294,7 @@ fn is_established(group: &GroupStatus) -> bool {
         member.state == MemberState::Joined
             && !changes.any(|it| it.kind == ChangeKind::Join && it.member == member.name)
     };
-    group.founded && group.members.iter().any(has_joined)
+    group.bootstrapped && group.members.iter().any(has_joined)
 }
 
 pub(super) fn degraded(

@@ -37,7 +37,7 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
         .as_ref()
         .and_then(|it| it.stop.as_ref());
     StopStatus {
-        requested_at: previous.map_or(snapshot.now.into(), |it| it.requested_at.clone()),
+        request_time: previous.map_or(snapshot.now.into(), |it| it.request_time.clone()),
         log_archived: previous.is_some_and(|it| it.log_archived)
             || is_draining(snapshot) && !has_problem(snapshot),
         final_archive_failed: previous.is_some_and(|it| it.final_archive_failed)
@@ -108,5 +108,7 @@ fn is_draining(snapshot: &Snapshot) -> bool {
 /// Whether a Database wants an archiver, if its type has a spool.
 pub fn is_served(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
-    wants_archive(database).is_some() && groups.any(|it| it.founded) && !super::is_stopped(database)
+    wants_archive(database).is_some()
+        && groups.any(|it| it.bootstrapped)
+        && !super::is_stopped(database)
 }

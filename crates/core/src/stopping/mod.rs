@@ -61,7 +61,7 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
             ),
         );
     }
-    let requested_at = final_archive::status(snapshot).requested_at.0;
+    let requested_at = final_archive::status(snapshot).request_time.0;
     if final_archive::applies(&snapshot.database, &wanted.manifest)
         && final_archive::is_pending(snapshot, requested_at, plan)
     {
@@ -132,7 +132,7 @@ pub(crate) fn start(snapshot: &Snapshot, next: &mut [GroupStatus]) {
     }
     for group in next {
         for change in &mut group.changes {
-            change.since = None;
+            change.start_time = None;
         }
         for member in group
             .members

@@ -4,7 +4,7 @@
 
 use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
-use backlot_api::database::{Approval, ChangePolicy, DeletionPolicy, HeldPlan};
+use backlot_api::database::{Approval, ChangePolicy, DeletionPolicy, PendingPlan};
 use backlot_standard::changes::{Forbidden, line};
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use crate::wanted::Wanted;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     /// The plan.
-    pub plan: HeldPlan,
+    pub plan: PendingPlan,
     /// What it waits for; nothing if only for the Database to go on.
     pub why: Option<Activity>,
     /// Whether somebody has edited the spec; else the class names another image.
@@ -120,7 +120,7 @@ fn hash(snapshot: &Snapshot, before: &Wanted, wanted: &Wanted) -> String {
         .database
         .status
         .as_ref()
-        .and_then(|it| it.last_approved.as_ref());
+        .and_then(|it| it.last_approved_plan.as_ref());
     let specs = (
         accepted_spec(snapshot).map(planned),
         planned(&snapshot.database.spec),
@@ -136,7 +136,7 @@ fn hash(snapshot: &Snapshot, before: &Wanted, wanted: &Wanted) -> String {
 
 /// The plan, while it must not begin.
 pub(super) fn hold(snapshot: &Snapshot, wanted: &Wanted, preview: Preview) -> Option<Held> {
-    let plan = HeldPlan {
+    let plan = PendingPlan {
         hash: preview.approval?,
         changes: preview.changes,
         point_of_no_return: preview.point_of_no_return.filter(|_| preview.is_grave),

@@ -40,6 +40,7 @@ pub(super) struct Part<'a> {
     pub(super) component: &'a Component,
     pub(super) members: Given<u32>,
     pub(super) memory: Given<Quantity>,
+    pub(super) memory_request: Given<Quantity>,
     pub(super) cpu: Given<Quantity>,
     pub(super) cpu_request: Given<Quantity>,
     pub(super) storage: Given<Quantity>,
@@ -114,8 +115,8 @@ impl<'a> Draft<'a> {
 /// What a spec says of a component: its own deviations before what holds for all.
 pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a> {
     let none = ComponentOverride::default();
-    let own = spec.components.get(&component.name).unwrap_or(&none);
-    let own_field = |field: &str| format!("spec.components.{}.{field}", component.name);
+    let own = spec.component(&component.name).unwrap_or(&none);
+    let own_field = |field: &str| format!("spec.components[{}].{field}", component.name);
     // The general number is for the parts that every cluster has.
     let general = spec.members.filter(|_| component.members.min > 0);
     let members = Given {
@@ -131,8 +132,20 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a
         None => (&spec.resources, "spec.resources".to_owned()),
     };
     let least = component.minimum_memory_bytes;
-    let (size, storage_field) = match &own.storage_size {
-        Some(size) => (Some(size), own_field("storageSize")),
+    let (requests, limits) = (&resources.requests, &resources.limits);
+    let memory_request = Given {
+        value: Quantity::new(requests.memory.as_ref(), least, quantity::bytes),
+        field: format!("{resources_field}.requests.memory"),
+    };
+    let memory = match &limits.memory {
+        Some(limit) => Given {
+            value: Quantity::new(Some(limit), least, quantity::bytes),
+            field: format!("{resources_field}.limits.memory"),
+        },
+        None => memory_request.clone(),
+    };
+    let (size, storage_field) = match &own.storage.size {
+        Some(size) => (Some(size), own_field("storage.size")),
         None => (spec.storage.size.as_ref(), "spec.storage.size".to_owned()),
     };
     let mut config = settings(&spec.config, "spec.config");
@@ -140,17 +153,15 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a
     Part {
         component,
         members,
-        memory: Given {
-            value: Quantity::new(resources.memory.as_ref(), least, quantity::bytes),
-            field: format!("{resources_field}.memory"),
-        },
+        memory,
+        memory_request,
         cpu: Given {
-            value: Quantity::new(resources.cpu.as_ref(), 0, quantity::millis),
-            field: format!("{resources_field}.cpu"),
+            value: Quantity::new(limits.cpu.as_ref(), 0, quantity::millis),
+            field: format!("{resources_field}.limits.cpu"),
         },
         cpu_request: Given {
-            value: Quantity::new(resources.cpu_request.as_ref(), 0, quantity::millis),
-            field: format!("{resources_field}.cpuRequest"),
+            value: Quantity::new(requests.cpu.as_ref(), 0, quantity::millis),
+            field: format!("{resources_field}.requests.cpu"),
         },
         storage: Given {
             value: Quantity::new(size, DEFAULT_STORAGE_BYTES, quantity::bytes),

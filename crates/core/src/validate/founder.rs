@@ -31,7 +31,7 @@ pub(super) fn stays(draft: &Draft<'_>) -> Vec<Refusal> {
     vec![refuse(
         Reason::InvalidMemberCount,
         format!(
-            "spec.components.{name}.members: {members} refused: whether a cluster has {name} is \
+            "spec.components[{name}].members: {members} refused: whether a cluster has {name} is \
              settled when it is created. Use {instead}"
         ),
     )]
@@ -44,7 +44,7 @@ fn settled<'a>(draft: &'a Draft<'_>) -> Option<&'a str> {
     let status = draft.snapshot.database.status.as_ref();
     let stored = status.into_iter().flat_map(|status| &status.groups);
     let stored = stored
-        .filter(|group| group.founder.is_some())
+        .filter(|group| group.bootstrap_member.is_some())
         .map(|group| &group.component);
     let recorded = draft.founding.iter().flat_map(|record| &record.groups);
     let recorded = recorded
@@ -55,7 +55,7 @@ fn settled<'a>(draft: &'a Draft<'_>) -> Option<&'a str> {
     let accepted = || {
         let spec = status?.accepted_spec.as_ref()?;
         Some(root(manifest, bound, |name| {
-            let given = spec.components.get(name).and_then(|part| part.members);
+            let given = spec.component(name).and_then(|part| part.members);
             let default = || Some(manifest.component(name)?.members.default);
             given.or_else(default).is_some_and(|members| members > 0)
         }))

@@ -32,14 +32,14 @@ pub(super) fn components_are_known(draft: &Draft<'_>) -> Vec<Refusal> {
         .iter()
         .map(|known| known.name.as_str())
         .collect();
-    let components = draft.spec.components.keys();
+    let components = draft.spec.components.iter().map(|it| &it.name);
     components
         .filter(|component| !known.contains(&component.as_str()))
         .map(|component| {
             refuse(
                 Reason::ComponentNotFound,
                 format!(
-                    "spec.components.{component}: {} has no such component; it has {}",
+                    "spec.components[{component}]: {} has no such component; it has {}",
                     manifest.engine,
                     known.join(", ")
                 ),

@@ -41,6 +41,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     settings::immutable_ones_stay,
     sizes::are_quantities,
     sizes::memory_is_enough,
+    sizes::memory_request_equals_limit,
     sizes::cpu_request_is_in_range,
     founder::stays,
     restore::is_possible,
@@ -249,7 +250,7 @@ impl Draft<'_> {
             name: database.name_any(),
             cluster_name,
             namespace: database.namespace().unwrap_or_default(),
-            class: self.spec.class.clone(),
+            class: self.spec.class_name.clone(),
             owner_uid: database.uid().unwrap_or_default(),
             cluster_uid: self.identity.cluster_uid,
             class_version,
@@ -263,8 +264,9 @@ impl Draft<'_> {
             rotation: Schedule::read(&self.spec.rotation).unwrap_or_default(),
             exposure,
             placement: self.spec.placement.clone(),
+            pod_metadata: self.spec.pod_metadata.clone(),
             inherited_metadata: self.spec.inherited_metadata.clone(),
-            storage_class: self.spec.storage.class_name.clone(),
+            storage_class: self.spec.storage.storage_class_name.clone(),
             growth: sizes::growth(self.spec),
             policy: self.spec.changes.clone(),
             failover: self.spec.failover,
@@ -278,7 +280,7 @@ impl Draft<'_> {
             restart_ordered: database
                 .status
                 .as_ref()
-                .and_then(|it| it.restart_ordered.clone()),
+                .and_then(|it| it.restart_request_time.clone()),
             adopted: self.identity.adopted,
             kept,
             unapplied_settings,

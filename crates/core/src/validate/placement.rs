@@ -1,4 +1,4 @@
-//! Rules of `spec.placement` and `spec.inheritedMetadata`.
+//! Rules of `spec.placement`, `spec.podMetadata` and `spec.inheritedMetadata`.
 
 use backlot_api::Reason;
 use k8s_openapi::api::core::v1::Toleration;
@@ -173,28 +173,29 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
     let refusal = |field: &str, what: &str, why: &str| {
         refuse(
             Reason::InvalidPlacement,
-            format!("spec.placement.{field}: `{what}` refused: {why}"),
+            format!("spec.{field}: `{what}` refused: {why}"),
         )
     };
     let allow = &draft.snapshot.operator.platform.allow;
     let mut refusals = vec![];
-    for (key, value) in &placement.pod_labels {
+    for (key, value) in &draft.spec.pod_metadata.labels {
         let problem = label_problem(key, value, allow);
-        refusals.extend(problem.map(|why| refusal("podLabels", key, why)));
+        refusals.extend(problem.map(|why| refusal("podMetadata.labels", key, why)));
     }
-    for key in placement.pod_annotations.keys() {
+    for key in draft.spec.pod_metadata.annotations.keys() {
         let problem = key_problem(key, is_reserved(key), allow);
-        refusals.extend(problem.map(|why| refusal("podAnnotations", key, why)));
+        refusals.extend(problem.map(|why| refusal("podMetadata.annotations", key, why)));
     }
     let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
-    refusals.extend(zone.map(|it| refusal("zoneLabel", it, "no node can have such a label")));
+    refusals
+        .extend(zone.map(|it| refusal("placement.zoneLabel", it, "no node can have such a label")));
     let priority = placement
         .priority_class_name
         .iter()
         .filter(|it| it.starts_with("system-") && !allow.has_priority_class(it));
     refusals.extend(priority.map(|it| {
         refusal(
-            "priorityClassName",
+            "placement.priorityClassName",
             it,
             "it is for Kubernetes itself. Name another PriorityClass, or ask an administrator to add it \
              to the chart value allow.priorityClasses",

@@ -53,10 +53,10 @@ pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
 }
 
 fn other_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
-    let (class, name) = (&draft.spec.class, quota.name_any());
+    let (class, name) = (&draft.spec.class_name, quota.name_any());
     let allowed = quota
         .spec
-        .classes
+        .class_names
         .as_ref()
         .filter(|all| !all.contains(class))?;
     let allowed = if allowed.is_empty() {
@@ -65,7 +65,7 @@ fn other_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
         allowed.join(", ")
     };
     Some(format!(
-        "spec.class: {class} refused: DatabaseQuota {name} allows {allowed}"
+        "spec.className: {class} refused: DatabaseQuota {name} allows {allowed}"
     ))
 }
 
@@ -96,7 +96,7 @@ fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, has: Footprint) -> Vec<Str
             |it| it.to_string(),
         ),
         excess(
-            "spec.resources.memory",
+            "spec.resources.limits.memory",
             bytes(&limits.memory),
             |it| it.memory_bytes,
             show_bytes,

@@ -20,7 +20,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     if origin::in_place(database).is_some() || restored == Some(&draft.identity.cluster_uid) {
         return vec![];
     }
-    let (class, backup) = (&draft.spec.class, draft.image.manifest.backup.as_ref());
+    let (class, backup) = (&draft.spec.class_name, draft.image.manifest.backup.as_ref());
     let problem = if staging::target(database).is_some()
         && staging::target_secret(draft.snapshot).is_none()
     {
@@ -33,21 +33,24 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         )
     } else if backup.is_none() {
         format!("spec.restoreFrom: the image of class {class} restores no backups")
-    } else if from.volume_snapshot.is_some() && !draft.image.manifest.has_volume_snapshots() {
-        format!("spec.restoreFrom.volumeSnapshot: the image of class {class} restores none")
+    } else if from.volume_snapshot_name.is_some() && !draft.image.manifest.has_volume_snapshots() {
+        format!("spec.restoreFrom.volumeSnapshotName: the image of class {class} restores none")
     } else if !founder::founds(draft, draft.image.manifest.bound_component()) {
         "spec.restoreFrom: only a Database whose data members found it can begin with a backup; leave out the \
          separate voters in spec.components"
             .to_owned()
-    } else if from.position.is_some() && (from.backup.is_none() || from.time.is_some()) {
-        "spec.restoreFrom.position: name a backup that ended before this position, and no time"
+    } else if from.target_position.is_some()
+        && (from.backup_name.is_none() || from.target_time.is_some())
+    {
+        "spec.restoreFrom.targetPosition: set backupName to a backup that ended before this position, and remove targetTime"
             .to_owned()
-    } else if from.position.is_some() && !restores_positions(&draft.image.manifest) {
+    } else if from.target_position.is_some() && !restores_positions(&draft.image.manifest) {
         format!(
-            "spec.restoreFrom.position: the image of class {class} cannot restore to a log position"
+            "spec.restoreFrom.targetPosition: the image of class {class} cannot restore to a log position"
         )
-    } else if from.mask.is_some() && backup.is_some_and(|backup| backup.masks.is_none()) {
-        format!("spec.restoreFrom.mask: the image of class {class} applies no masks")
+    } else if from.mask_statements.is_some() && backup.is_some_and(|backup| backup.masks.is_none())
+    {
+        format!("spec.restoreFrom.maskStatements: the image of class {class} applies no masks")
     } else {
         return vec![];
     };

@@ -64,7 +64,7 @@ pub(super) fn cpu_request_is_in_range(draft: &Draft<'_>) -> Vec<Refusal> {
         let problem = match part.cpu.value.read? {
             _ if request == 0 => "is zero. Use at least 1m, or remove the field",
             limit if limit > 0 && request > limit => {
-                "exceeds the limit in cpu. Lower it, or raise or remove cpu"
+                "exceeds the limit. Lower the request, or raise or remove limits.cpu"
             }
             _ => return None,
         };
@@ -72,6 +72,22 @@ pub(super) fn cpu_request_is_in_range(draft: &Draft<'_>) -> Vec<Refusal> {
             Reason::InvalidQuantity,
             format!("{field}: `{text}` {problem}"),
         ))
+    };
+    draft.parts.iter().filter_map(refusal).collect()
+}
+
+pub(super) fn memory_request_equals_limit(draft: &Draft<'_>) -> Vec<Refusal> {
+    let refusal = |part: &draft::Part<'_>| {
+        let Given { value, field } = &part.memory_request;
+        let request = value.typed.as_ref()?;
+        let limit = part.memory.value.text();
+        (value.read != part.memory.value.read).then(|| {
+            let message = format!(
+                "{field}: `{request}` differs from limits.memory `{limit}`. Memory cannot be \
+                 overcommitted. Set only one of the two, or make them equal"
+            );
+            refuse(Reason::InvalidQuantity, message)
+        })
     };
     draft.parts.iter().filter_map(refusal).collect()
 }
@@ -109,9 +125,9 @@ pub(super) fn is_lowered(draft: &Draft<'_>, part: &draft::Part<'_>) -> bool {
 pub(super) fn growth(spec: &DatabaseSpec) -> Option<Growth> {
     let given = spec.storage.auto_grow.as_ref()?;
     Some(Growth {
-        threshold: given.threshold.unwrap_or(80),
-        step: quantity::bytes(&given.step).filter(|step| *step >= LEAST_STORAGE_BYTES)?,
-        max: quantity::bytes(&given.max)?,
+        threshold: given.threshold_percent.unwrap_or(80),
+        step: quantity::bytes(&given.increment).filter(|step| *step >= LEAST_STORAGE_BYTES)?,
+        max: quantity::bytes(&given.max_size)?,
     })
 }
 
@@ -126,10 +142,10 @@ pub(super) fn growth_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         _ if draft.spec.storage.auto_grow.is_none() => return vec![],
         Some(growth) if growth.max >= largest => return vec![],
         Some(_) => format!(
-            ".max is less than the {} that volumes have at least. Raise it",
+            ".maxSize is less than the {} that volumes have at least. Raise it",
             show_bytes(largest)
         ),
-        None => ": step and max are sizes of at least 1Mi, e.g. 10Gi".to_owned(),
+        None => ": increment and maxSize are sizes of at least 1Mi, e.g. 10Gi".to_owned(),
     };
     vec![refuse(
         Reason::InvalidQuantity,

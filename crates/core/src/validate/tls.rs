@@ -70,7 +70,10 @@ pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
     let status = draft.snapshot.database.status.as_ref();
     let mut recorded = draft.founding.iter().flat_map(|it| &it.groups);
     let is_founded = recorded.any(|it| it.founded)
-        || status.iter().flat_map(|it| &it.groups).any(|it| it.founded);
+        || status
+            .iter()
+            .flat_map(|it| &it.groups)
+            .any(|it| it.bootstrapped);
     let status = status.and_then(|it| it.tls.as_ref());
     let noted = || Keyring::of(draft.snapshot.objects.secret.as_deref()).map(|it| it.stage);
     let told = status

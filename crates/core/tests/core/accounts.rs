@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use backlot_api::{Account, Shared};
+use backlot_api::{DatabaseAccount, Shared};
 use backlot_core::accounts::{self, Facts};
 use backlot_core::plan::Write;
 use backlot_core::validate;
@@ -15,7 +15,7 @@ use crate::world::{Shape, World, from, merge};
 
 struct Scene {
     world: World,
-    accounts: Vec<Shared<Account>>,
+    accounts: Vec<Shared<DatabaseAccount>>,
     bindings: Vec<Secret>,
     lent: Vec<Value>,
     passwords: Cell<u32>,
@@ -39,7 +39,7 @@ impl Scene {
 
     fn apply(&mut self, name: &str, spec: &Value) {
         let grants = json!([{"kind": "database", "name": "shop", "access": "Own"}]);
-        let new = json!({"metadata": {"name": name, "uid": name, "namespace": "data"}, "spec": {"database": "orders", "grants": grants}});
+        let new = json!({"metadata": {"name": name, "uid": name, "namespace": "data"}, "spec": {"databaseName": "orders", "grants": grants}});
         let mut object = self
             .accounts
             .iter()
@@ -50,7 +50,7 @@ impl Scene {
         self.settle();
     }
 
-    fn put(&mut self, account: Account) {
+    fn put(&mut self, account: DatabaseAccount) {
         self.accounts
             .retain(|it| it.name_any() != account.name_any());
         if account.metadata.deletion_timestamp.is_none() || !account.finalizers().is_empty() {
@@ -199,7 +199,7 @@ fn the_old_password_holds_for_the_overlap_and_there_are_never_three() {
 #[test]
 fn a_schedule_rotates_also_while_a_follower_is_away() {
     let mut scene = Scene::new();
-    scene.apply("shop", &json!({"rotation": {"every": "30d"}}));
+    scene.apply("shop", &json!({"rotation": {"interval": "30d"}}));
     let first = scene.login("shop");
     let leader = scene.world.database.status.clone().unwrap().leader.unwrap();
     let follower = scene
@@ -242,7 +242,7 @@ fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
         (
             "thief",
             json!({"username": "shop"}),
-            "Account shop has `shop`",
+            "DatabaseAccount shop has `shop`",
         ),
         (
             "evil",
@@ -338,7 +338,7 @@ fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like
         ("shop", &"x".repeat(200), "16 to 128"),
     ] {
         scene.lent = password(label, value);
-        scene.apply("shop", &json!({"passwordSecret": "mine"}));
+        scene.apply("shop", &json!({"passwordSecretRef": {"name": "mine"}}));
         assert!(
             scene.ready("shop").contains(words),
             "{}",
@@ -359,7 +359,7 @@ fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like
     scene.settle();
     assert!(scene.ready("shop").starts_with("False InvalidPassword"));
     assert!(scene.login("shop").1 == second && !scene.works(&old));
-    scene.apply("shop", &json!({"rotation": {"every": "30d"}}));
+    scene.apply("shop", &json!({"rotation": {"interval": "30d"}}));
     assert!(scene.ready("shop").contains("it takes only overlap"));
 }
 
@@ -412,4 +412,18 @@ fn no_account_is_ready_while_the_ledger_cannot_be_read() {
     data.get_mut("secret.accounts.json").unwrap().0.pop();
     assert!(scene.act() && !scene.act());
     assert!(scene.ready("shop").starts_with("False SecretUnreadable"));
+}
+
+#[test]
+fn the_password_is_read_from_the_referenced_key() {
+    let mut scene = Scene::new();
+    scene.lent = password("shop", "value-of-the-default-key");
+    let reference = json!({"name": "mine", "key": "custom"});
+    scene.apply("shop", &json!({"passwordSecretRef": reference}));
+    assert!(scene.ready("shop").contains("key custom of Secret mine"));
+
+    let value = "value-of-the-custom-key";
+    scene.lent[0]["data"]["custom"] = json!(k8s_openapi::ByteString(value.into()));
+    scene.settle();
+    assert_eq!(scene.login("shop").1, value);
 }

@@ -1,6 +1,6 @@
 //! One-shot acts: recorded before anybody is asked, done once, given up when they come too late.
 
-use backlot_api::Operation;
+use backlot_api::DatabaseOperation;
 use backlot_core::acts::{self, Facts, Step};
 use backlot_core::snapshot::{Observed, Question, Snapshot};
 use backlot_core::validate;
@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use crate::world::{Shape, World, from};
 
-fn operation(spec: &Value) -> Operation {
+fn operation(spec: &Value) -> DatabaseOperation {
     let made = "2026-01-01T00:00:00Z";
     let mut operation = json!({
-        "apiVersion": "backlot.dev/v1alpha1", "kind": "Operation",
-        "metadata": {"name": "act", "creationTimestamp": made}, "spec": {"database": "orders"},
+        "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseOperation",
+        "metadata": {"name": "act", "creationTimestamp": made}, "spec": {"databaseName": "orders"},
     });
     let fields = spec.as_object().unwrap().clone();
     operation["spec"].as_object_mut().unwrap().extend(fields);
@@ -21,10 +21,10 @@ fn operation(spec: &Value) -> Operation {
 }
 
 /// Decides once, and keeps the status.
-fn step(world: &World, operation: &mut Operation) -> Step {
+fn step(world: &World, operation: &mut DatabaseOperation) -> Step {
     let mut snapshot = world.snapshot();
     let wanted = validate::routed(&snapshot).unwrap();
-    let decide = |snapshot: &Snapshot, operation: &Operation| {
+    let decide = |snapshot: &Snapshot, operation: &DatabaseOperation| {
         let database = Some((snapshot, Some(&wanted)));
         acts::step(
             Facts {
@@ -47,7 +47,7 @@ fn step(world: &World, operation: &mut Operation) -> Step {
     step
 }
 
-fn says(operation: &Operation, kind: &str) -> String {
+fn says(operation: &DatabaseOperation, kind: &str) -> String {
     let mut conditions = operation
         .status
         .iter()
@@ -67,7 +67,7 @@ fn a_switchover_is_recorded_before_anybody_is_asked_and_is_done_once() {
     let mut act = operation(&json!({"switchover": {"to": "orders-2"}}));
     assert_eq!(step(&world, &mut act).requests, []);
     assert_eq!(
-        act.status.as_ref().unwrap().from.as_deref(),
+        act.status.as_ref().unwrap().previous_leader.as_deref(),
         Some("orders-0")
     );
     let asked = step(&world, &mut act).requests;
@@ -157,7 +157,7 @@ fn a_majority_is_given_up_only_when_its_loss_is_proven() {
 }
 
 /// A forced recovery that names the current cluster and epoch.
-fn force(world: &World, member: &str) -> Operation {
+fn force(world: &World, member: &str) -> DatabaseOperation {
     let status = world.database.status.as_ref().unwrap();
     operation(&json!({"recoverQuorum": {
         "acceptDataLoss": true, "member": member,
@@ -199,7 +199,7 @@ fn a_forced_recovery_lets_a_running_majority_elect_first() {
         assert!(says(&act, "Complete").starts_with("False Electing"));
     }
     let status = act.status.as_mut().unwrap();
-    status.electing_since.as_mut().unwrap().0 -= std::time::Duration::from_secs(70);
+    status.election_start_time.as_mut().unwrap().0 -= std::time::Duration::from_secs(70);
     step(&world, &mut act);
     assert_eq!(step(&world, &mut act).requests[0].member, "orders-2");
 }

@@ -31,8 +31,8 @@ fn annotate(world: &mut World, value: Option<&str>) {
         .metadata
         .annotations
         .get_or_insert_default();
-    annotations.remove(labels::FOUNDED);
-    annotations.extend(value.map(|value| (labels::FOUNDED.to_owned(), value.to_owned())));
+    annotations.remove(labels::BOOTSTRAPPED);
+    annotations.extend(value.map(|value| (labels::BOOTSTRAPPED.to_owned(), value.to_owned())));
 }
 
 /// Everything that a Database is told whose predecessor left something that does not fit.
@@ -46,7 +46,7 @@ pub fn refusals() -> Vec<String> {
     told(&|world| annotate(world, Some("?")));
     told(&|world| world.objects.claims.clear());
     told(&|world| world.objects.secret = None);
-    told(&|world| world.edit(json!({"class": "other"})));
+    told(&|world| world.edit(json!({"className": "other"})));
     told(&|world| {
         world
             .objects
@@ -194,7 +194,7 @@ fn volumes_without_their_secret_are_not_touched() {
 #[test]
 fn another_class_does_not_get_the_volumes() {
     let mut world = recreated(Shape::Quorum);
-    world.edit(json!({"class": "other"}));
+    world.edit(json!({"className": "other"}));
     assert_eq!(
         world.refusals(),
         [
@@ -282,7 +282,7 @@ fn without_a_record_nothing_is_founded_before_every_earlier_volume_was_looked_in
     );
     assert_eq!(world.engine.foundings.len(), 1);
     assert_eq!(
-        world.database.status.as_ref().unwrap().groups[0].founder,
+        world.database.status.as_ref().unwrap().groups[0].bootstrap_member,
         None
     );
 }
@@ -292,13 +292,13 @@ fn a_founding_that_was_begun_is_finished_by_its_founder_only() {
     let mut world = World::new(Shape::Agent, json!({"members": 3}));
     world.until("founded", |world| !world.engine.foundings.is_empty());
     let founder = world.database.status.as_ref().unwrap().groups[0]
-        .founder
+        .bootstrap_member
         .clone();
-    assert!(!world.database.status.as_ref().unwrap().groups[0].founded);
+    assert!(!world.database.status.as_ref().unwrap().groups[0].bootstrapped);
     world.recreate(json!({"members": 3}));
     world.step();
     assert_eq!(
-        world.database.status.as_ref().unwrap().groups[0].founder,
+        world.database.status.as_ref().unwrap().groups[0].bootstrap_member,
         founder
     );
     world.settle();
@@ -361,7 +361,7 @@ fn members_that_are_taken_back_begin_with_their_image_and_change_it_one_by_one()
 fn a_lost_status_restarts_nobody_whatever_members_run() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
-        world.edit(json!({"resources": {"memory": "1Gi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));
         world.settle();
         let pods = |world: &World| {
             let pods = world.objects.pods.iter();

@@ -62,8 +62,8 @@ fn a_ready_database_says_so_in_every_field() {
         let world = World::ready(shape, json!({"members": 3}));
         let status = world.database.status.clone().unwrap();
         assert_eq!(
-            (status.members, status.ready_members.as_deref()),
-            (3, Some("3/3")),
+            (status.members, status.ready_members, status.desired_members),
+            (3, Some(3), Some(3)),
             "{shape:?}"
         );
         assert_eq!(

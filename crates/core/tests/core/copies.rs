@@ -1,7 +1,7 @@
 //! Volume snapshots, masks, restores into a cluster that runs, and probes of stores.
 
 use backlot_api::job::Task;
-use backlot_api::{Backup, Shared};
+use backlot_api::{DatabaseBackup, Shared};
 use backlot_core::protection::mover::Work;
 use backlot_core::protection::{self, Act, probes};
 use backlot_core::{routes, validate};
@@ -43,8 +43,8 @@ fn arrive(scene: &mut Scene) {
 
 #[test]
 fn an_unmasked_copy_is_never_reached_nor_backed_up() {
-    let from = json!({"store": "vault", "database": "orders", "maskImage": "anonymous"});
-    let backup = json!({"store": "vault", "logArchive": true});
+    let from = json!({"storeName": "vault", "databaseName": "orders", "maskName": "anonymous"});
+    let backup = json!({"storeName": "vault", "logArchive": true});
     let mut scene = Scene::new(json!({"members": 3, "restoreFrom": from, "backup": backup}));
     scene.settle();
     scene.assert("Restored", "False MaskNotFound");
@@ -97,15 +97,16 @@ fn an_unmasked_copy_is_never_reached_nor_backed_up() {
 
 #[test]
 fn no_other_database_and_no_operation_gets_round_a_mask() {
-    let from = json!({"store": "vault", "database": "orders", "maskImage": "anonymous"});
+    let from = json!({"storeName": "vault", "databaseName": "orders", "maskName": "anonymous"});
     let mut scene = Scene::new(json!({"members": 1, "restoreFrom": from}));
     scene.stores[0].spec.masks = read(json!({"anonymous": {"image": "mask:1"}}));
     scene.settle();
     arrive(&mut scene);
     let own = json!(scene.world.database.status)["clusterUid"].clone();
-    let restore = json!({"from": {"store": "vault", "database": "orders"}, "replaces": own});
-    let spec = read(json!({"database": "orders", "restore": restore}));
-    scene.operations = vec![backlot_api::Operation::new("back", spec).into()];
+    let restore =
+        json!({"from": {"storeName": "vault", "databaseName": "orders"}, "clusterUid": own});
+    let spec = read(json!({"databaseName": "orders", "restore": restore}));
+    scene.operations = vec![backlot_api::DatabaseOperation::new("back", spec).into()];
     scene.settle();
     assert!(
         json!(scene.operations[0].status)
@@ -118,7 +119,7 @@ fn no_other_database_and_no_operation_gets_round_a_mask() {
         .iter_mut()
         .find(|it| it.type_ == "Restored");
     told.unwrap().reason = "VerificationFailed".into();
-    scene.world.edit(json!({"backup": {"store": "vault"}}));
+    scene.world.edit(json!({"backup": {"storeName": "vault"}}));
     run(&mut scene);
     assert!(!is_open(&scene) && scene.backups.is_empty());
     scene.world.recreate(json!({"members": 1}));
@@ -127,7 +128,8 @@ fn no_other_database_and_no_operation_gets_round_a_mask() {
 
 #[test]
 fn a_running_cluster_takes_a_backup_once_and_with_all_members_before_clients_come() {
-    let spec = json!({"members": 3, "restoreFrom": {"store": "vault", "database": "orders"}});
+    let spec =
+        json!({"members": 3, "restoreFrom": {"storeName": "vault", "databaseName": "orders"}});
     let mut scene = Scene::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
     scene.world.silent.insert("orders-2".into(), 1000);
     run(&mut scene);
@@ -155,7 +157,8 @@ fn a_running_cluster_takes_a_backup_once_and_with_all_members_before_clients_com
 
 #[test]
 fn a_cluster_that_is_half_loaded_is_not_taken_back() {
-    let spec = json!({"members": 3, "restoreFrom": {"store": "vault", "database": "orders"}});
+    let spec =
+        json!({"members": 3, "restoreFrom": {"storeName": "vault", "databaseName": "orders"}});
     let mut scene = Scene::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
     run(&mut scene);
     scene.world.recreate(json!({"members": 3}));
@@ -168,11 +171,11 @@ fn a_snapshot_whose_backup_went_before_it_was_cut_goes_too() {
     scene.snapshots[0].metadata.creation_timestamp = Some(scene.now.into());
     scene
         .world
-        .edit(json!({"backup": {"store": "vault", "volumeSnapshots": null}}));
+        .edit(json!({"backup": {"storeName": "vault", "volumeSnapshots": null}}));
     scene.world.settle();
     scene
         .backups
-        .retain(|it| it.spec.volume_snapshot_class.is_none());
+        .retain(|it| it.spec.volume_snapshot_class_name.is_none());
     scene.pass(9);
     assert_eq!(scene.snapshots.len(), 1);
     let annotations = scene.snapshots[0].metadata.annotations.take();
@@ -200,9 +203,10 @@ fn ready(scene: &mut Scene) {
 }
 
 fn with_snapshots() -> Scene {
-    let snapshots = json!({"className": "fast", "schedule": "0 * * * *", "keep": 2});
+    let snapshots =
+        json!({"volumeSnapshotClassName": "fast", "schedule": "0 * * * *", "retentionCount": 2});
     let mut scene = Scene::new(
-        json!({"members": 3, "backup": {"store": "vault", "volumeSnapshots": snapshots}}),
+        json!({"members": 3, "backup": {"storeName": "vault", "volumeSnapshots": snapshots}}),
     );
     scene.settle();
     scene.complete("a", &["a"]);
@@ -225,9 +229,9 @@ fn only_scheduled_snapshots_go_and_only_for_newer_good_ones() {
         "orders-0"
     );
     ready(&mut scene);
-    scene.ask(Backup::new(
+    scene.ask(DatabaseBackup::new(
         "mine",
-        read(json!({"database": "orders", "volumeSnapshotClass": "fast"})),
+        read(json!({"databaseName": "orders", "method": "VolumeSnapshot", "volumeSnapshotClassName": "fast"})),
     ));
     scene.settle();
     ready(&mut scene);
@@ -264,9 +268,9 @@ fn a_snapshot_that_a_person_waits_for_holds_up_no_schedule() {
     let mut scene = with_snapshots();
     ready(&mut scene);
     scene.pass(55);
-    scene.ask(Backup::new(
+    scene.ask(DatabaseBackup::new(
         "mine",
-        read(json!({"database": "orders", "volumeSnapshotClass": "fast"})),
+        read(json!({"databaseName": "orders", "method": "VolumeSnapshot", "volumeSnapshotClassName": "fast"})),
     ));
     scene.pass(6);
     assert_eq!(names(&scene.snapshots), "1200 mine 1301");
@@ -293,9 +297,9 @@ fn a_snapshot_counts_if_its_member_led_until_it_was_cut() {
     assert!(
         json!(scene.world.database.status)
             .to_string()
-            .contains("lastVolumeSnapshot")
+            .contains("lastVolumeSnapshotTime")
     );
-    scene.stores[0].spec.volume_snapshot_classes.clear();
+    scene.stores[0].spec.volume_snapshot_class_names.clear();
     scene.pass(60);
     scene.assert("Protected", "False SnapshotClassNotFound");
     assert_eq!(scene.snapshots.len(), 1);
@@ -307,8 +311,7 @@ fn only_the_founder_is_made_from_a_snapshot_and_only_from_one_that_fits() {
     ready(&mut source);
     let copy = |database: &str, size: &str, time: Value| {
         let name = &source.snapshots[0].metadata.name;
-        let from =
-            json!({"store": "vault", "database": database, "volumeSnapshot": name, "time": time});
+        let from = json!({"storeName": "vault", "databaseName": database, "volumeSnapshotName": name, "targetTime": time});
         let mut copy =
             Scene::new(json!({"members": 3, "storage": {"size": size}, "restoreFrom": from}));
         copy.snapshots.clone_from(&source.snapshots);

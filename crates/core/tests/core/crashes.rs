@@ -143,7 +143,8 @@ fn a_crash_after_any_act_of_an_update_changes_nothing_in_the_end() {
         Shape::Elected,
         Shape::Leaderless,
     ] {
-        let change = json!({"resources": {"memory": "1Gi"}, "config": {"max-connections": 99}});
+        let change =
+            json!({"resources": {"limits": {"memory": "1Gi"}}, "config": {"max-connections": 99}});
         everywhere(shape, &json!({"members": 3}), &change, |world, at| {
             let revisions = world.members().into_iter().map(|member| member.revision);
             assert_eq!(
@@ -165,7 +166,7 @@ fn nobody_goes_down_by_an_old_decision_beside_a_member_that_was_lost_since() {
     ] {
         for change in [
             json!({"config": {"max-connections": 99}}),
-            json!({"resources": {"memory": "1Gi"}}),
+            json!({"resources": {"limits": {"memory": "1Gi"}}}),
         ] {
             let mut world = World::ready(shape, json!({"members": 3}));
             world.edit(change.clone());

@@ -32,7 +32,7 @@ impl Scene {
     }
 
     fn apply(&mut self, name: &str, spec: &Value) -> String {
-        let new = json!({"metadata": {"name": name}, "spec": {"database": "orders", "kind": "topic", "name": "t"}});
+        let new = json!({"metadata": {"name": name}, "spec": {"databaseName": "orders", "type": "topic", "name": "t"}});
         let old = self
             .objects
             .extract_if(.., |it| it.name_any() == name)
@@ -148,8 +148,8 @@ fn what_is_changed_by_hand_is_shown_and_set_back_only_when_a_person_says_so() {
 fn a_bad_spec_is_refused_by_its_field_before_the_engine_hears_of_it() {
     for (spec, words) in [
         (
-            json!({"kind": "queue"}),
-            "spec.kind: there is no `queue`; this image of acme-quorum has topic",
+            json!({"type": "queue"}),
+            "spec.type: there is no `queue`; this image of acme-quorum has topic",
         ),
         (
             json!({"name": "__offsets"}),

@@ -7,7 +7,15 @@ use crate::world::{Fault, Shape, World};
 
 fn founder(world: &World) -> Option<String> {
     let status = world.database.status.as_ref()?;
-    Some(status.groups.first()?.founder.as_ref()?.member.clone())
+    Some(
+        status
+            .groups
+            .first()?
+            .bootstrap_member
+            .as_ref()?
+            .member
+            .clone(),
+    )
 }
 
 fn record(world: &World) -> String {
@@ -21,7 +29,7 @@ fn record(world: &World) -> String {
         .clone()
         .unwrap_or_default();
     annotations
-        .get(backlot_api::labels::FOUNDED)
+        .get(backlot_api::labels::BOOTSTRAPPED)
         .cloned()
         .unwrap_or_default()
 }
@@ -231,7 +239,7 @@ fn a_cluster_has_zones_from_its_founding_on_or_never() {
         let mut world = World::ready(shape, json!({"members": 3}));
         assert_eq!(zones(&world), ["zone-0", "zone-1", "zone-2"], "{shape:?}");
         let group = &mut world.database.status.as_mut().unwrap().groups[0];
-        group.founder.as_mut().unwrap().zone = None;
+        group.bootstrap_member.as_mut().unwrap().zone = None;
         group
             .members
             .iter_mut()

@@ -77,13 +77,13 @@ fn describe(write: &Write) -> String {
 fn records(plan: &Plan) -> Vec<String> {
     let groups = plan.groups.iter().flat_map(|group| {
         let founder = group
-            .founder
+            .bootstrap_member
             .as_ref()
             .map_or_else(|| "none".to_owned(), compact);
         let leader = group.leader.clone().unwrap_or_else(|| "none".to_owned());
         let head = format!(
             "{}-{}: founded {}, founder {founder}, leader {leader} in epoch {}",
-            group.component, group.shard, group.founded, group.epoch
+            group.component, group.shard, group.bootstrapped, group.epoch
         );
         let members = group.members.iter().map(|member| {
             let incarnation = member.incarnation.as_deref().unwrap_or("-");
@@ -95,7 +95,7 @@ fn records(plan: &Plan) -> Vec<String> {
             )
         });
         let changes = group.changes.iter().map(|change| {
-            let asked = change.asked.as_deref().unwrap_or("nobody yet");
+            let asked = change.executor.as_deref().unwrap_or("nobody yet");
             let operation = change.operation.as_deref().unwrap_or("-");
             let (kind, member) = (change.kind, &change.member);
             format!("{kind:?} {member}: asks {asked} for {operation}")

@@ -18,7 +18,7 @@ fn a_plan_shows_only_the_risks_that_it_triggers() {
             ("cache", Some(Disruption::Restart)),
             ("other", None),
         ]
-        .map(|(message, applies_to)| Warning {
+        .map(|(message, applies_to)| backlot_standard::status::Warning {
             member: leader.clone(),
             verb: "health".into(),
             message: message.into(),
@@ -26,9 +26,10 @@ fn a_plan_shows_only_the_risks_that_it_triggers() {
         });
         world.agents.get_mut(&leader).unwrap().warnings = warnings.to_vec();
         world.settle();
+        let warnings = warnings.each_ref().map(Warning::from);
         assert_eq!(world.database.status.as_ref().unwrap().warnings, warnings);
         assert!(world.preview().warnings.is_empty());
-        world.edit(json!({"resources": {"memory": "3Gi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "3Gi"}}}));
         assert_eq!(world.preview().warnings, expected);
     }
 }
@@ -37,7 +38,7 @@ fn a_plan_shows_only_the_risks_that_it_triggers() {
 fn shared_memory_grows_with_the_memory_limit() {
     let mut image = Shape::Leaderless.image();
     image.manifest.security.shared_memory_bytes = 1 << 20;
-    let mut world = World::of(image, json!({"resources": {"memory": "4Gi"}}));
+    let mut world = World::of(image, json!({"resources": {"limits": {"memory": "4Gi"}}}));
     world.settle();
     let volumes = world.objects.pods[0].spec.clone().unwrap().volumes.unwrap();
     let shared = volumes.into_iter().find(|it| it.name == "shared-memory");

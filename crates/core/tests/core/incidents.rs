@@ -67,13 +67,13 @@ fn an_image_that_keeps_one_member_down_does_not_reach_a_crashed_one() {
 
 #[test]
 fn a_crashed_member_whose_claim_was_deleted_keeps_its_pod_and_data() {
-    let spec = json!({"members": 1, "resources": {"memory": "512Mi"}});
+    let spec = json!({"members": 1, "resources": {"limits": {"memory": "512Mi"}}});
     let mut world = World::ready(Shape::Agent, spec);
     let now = world.database.metadata.creation_timestamp.clone();
     world.objects.claims[0].metadata.deletion_timestamp = now;
     world.agents.get_mut("orders-0").unwrap().phase = EnginePhase::Crashed;
     world.step();
-    world.edit(json!({"resources": {"memory": "1Gi"}}));
+    world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));
     steps(&mut world, 5);
     assert!(world.objects.claim("orders-0").is_some());
 }
@@ -124,7 +124,7 @@ fn data_that_no_record_explains_is_not_forgotten_by_a_shrink() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.recreate(json!({"members": 3, "deletionPolicy": "Delete"}));
     let secret = world.objects.secret.as_mut().unwrap();
-    secret.annotations_mut().remove(labels::FOUNDED);
+    secret.annotations_mut().remove(labels::BOOTSTRAPPED);
     world.remove_claim("orders-0");
     world.remove_claim("orders-1");
     world.settle_with_obstacles();

@@ -380,7 +380,11 @@ fn a_refused_edit_changes_nothing_and_a_lost_pod_still_comes_back() {
         (0..20).for_each(|_| drop(world.step()));
         assert_eq!(pod(&world), body, "{shape:?}");
         let status = world.database.status.clone().unwrap();
-        assert_eq!(status.ready_members.as_deref(), Some("3/3"), "{shape:?}");
+        assert_eq!(
+            status.ready_members.zip(status.desired_members),
+            Some((3, 3)),
+            "{shape:?}"
+        );
         assert!(
             world
                 .condition("Ready")
@@ -470,8 +474,8 @@ fn kubernetes_knows_every_field_of_what_is_created() {
     let security = json!({"uid": 70, "scratch": ["/tmp"], "sharedMemoryBytes": 1 << 20});
     image.manifest.security = serde_json::from_value(security).unwrap();
     let spec = json!({
-        "resources": {"cpu": 1},
-        "storage": {"className": "fast", "accessMode": "ReadWriteOncePod"},
+        "resources": {"limits": {"cpu": 1}},
+        "storage": {"storageClassName": "fast", "accessMode": "ReadWriteOncePod"},
         "placement": {"nodeSelector": {"a": "b"}, "tolerations": [{"key": "a", "operator": "Exists"}]},
     });
     let mut world = World::of(image, spec);

@@ -110,17 +110,16 @@ fn happen(world: &mut World, shape: Shape, event: &Event) {
         // Until a spec was accepted, a cluster without keepers may still be created.
         Event::Keepers(0) if accepted(world).is_none() => {}
         Event::Fronts(members) => {
-            world.edit(json!({"components": {"front": {"members": members}}}));
+            scale_component(world, "front", Some(members.into()));
         }
         // Also to none, which is refused: then the accepted number goes on to hold.
         Event::Keepers(half) => {
-            let before = world.database.spec.components["keeper"].members;
-            world
-                .edit(json!({"components": {"keeper": {"members": (2 * half).saturating_sub(1)}}}));
+            let before = world.database.spec.component("keeper").unwrap().members;
+            scale_component(world, "keeper", Some((2 * half).saturating_sub(1).into()));
             world.pass(Fault::default());
             if half == 0 {
                 assert_ne!(world.refusals(), [""; 0]);
-                world.edit(json!({"components": {"keeper": {"members": before}}}));
+                scale_component(world, "keeper", before);
             }
         }
         Event::Limit(limit) => world.edit(json!({"config": {"live-limit": limit}})),
@@ -129,12 +128,12 @@ fn happen(world: &mut World, shape: Shape, event: &Event) {
             world.edit(json!({"deletionPolicy": if delete { "Delete" } else { "Retain" }}));
         }
         Event::Memory(times) => {
-            world.edit(json!({"resources": {"memory": format!("{}Mi", 512 * u32::from(times))}}));
+            world.edit(json!({"resources": {"limits": {"memory": format!("{}Mi", 512 * u32::from(times))}}}));
         }
         // Moves need room for one more, and a leader that can hand over.
         Event::Class(_) if shape != Shape::Quorum => {}
         Event::Class(class) => {
-            world.edit(json!({"storage": {"className": format!("class-{class}")}}));
+            world.edit(json!({"storage": {"storageClassName": format!("class-{class}")}}));
         }
         Event::Refused => {
             let members = u8::try_from(world.database.spec.members.unwrap_or(0)).unwrap();
@@ -188,7 +187,7 @@ proptest! {
         let plan = world.settle();
         prop_assert!(plan.activities.is_empty(), "{:?}", plan.activities);
         let spec = &world.database.spec;
-        let parts: u32 = spec.components.values().filter_map(|part| part.members).sum();
+        let parts: u32 = spec.components.iter().filter_map(|part| part.members).sum();
         let wants = spec.members.unwrap() + parts;
         let ready = world.condition("Ready");
         prop_assert!(ready.starts_with("True Ready"), "{ready}");
@@ -276,4 +275,11 @@ proptest! {
 
 fn holds_data(world: &World) -> bool {
     world.volumes.values().any(|volume| volume.has_data)
+}
+
+/// Sends every component, because a merge patch replaces the whole list.
+fn scale_component(world: &mut World, name: &str, members: Option<u32>) {
+    let mut spec = world.database.spec.clone();
+    spec.component_or_insert(name).members = members;
+    world.edit(json!({"components": spec.components}));
 }

@@ -1,7 +1,7 @@
 //! What a link does to the rest of a Database: its door, status, routes and backups.
 
 use backlot_api::job::Task;
-use backlot_api::link::{LinkGrantSpec, LinkHalf, LinkHalfStatus};
+use backlot_api::link::{LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkStatus};
 use backlot_core::link::site::{self, End, Facts, Step};
 use backlot_core::link_record::LinkRecord;
 use backlot_core::protection::archiver;
@@ -26,15 +26,16 @@ const COURSE: [(&str, &str); 6] = [
 ];
 
 /// Has the site follow the decision of an epoch until it only has a status to tell.
-fn follow(world: &mut World, epoch: usize, door: &Value) -> LinkHalfStatus {
+fn follow(world: &mut World, epoch: usize, door: &Value) -> LocalDatabaseLinkStatus {
     let (writer, phase) = COURSE[epoch - 1];
     let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
-    let grant: LinkGrantSpec =
-        from(json!({"peer": peer, "send": !door.is_null(), "receive": true, "door": door}));
-    let spec = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": peer,
+    let grant: LinkGrantSpec = from(
+        json!({"databaseName": NAME, "peer": peer, "send": !door.is_null(), "receive": true, "endpoint": door}),
+    );
+    let spec = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": peer,
         "peerIdentity": {"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")},
-        "decision": {"epoch": epoch, "writer": writer, "phase": phase, "since": "2026-01-01T00:00:00Z"}});
-    let half = LinkHalf::new(NAME, from(spec));
+        "decision": {"epoch": epoch, "writer": writer, "phase": phase, "startTime": "2026-01-01T00:00:00Z"}});
+    let half = LocalDatabaseLink::new(NAME, from(spec));
     for _ in 0..10 {
         let snapshot = world.snapshot();
         let end = End {
@@ -221,7 +222,7 @@ fn status_and_routes_follow_the_role() {
 #[test]
 fn a_copy_stores_no_log_and_is_backed_up_anew_after_its_seed() {
     let mut scene =
-        Scene::new(json!({"members": 3, "backup": {"store": "vault", "logArchive": true}}));
+        Scene::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
     let archives = |scene: &Scene| {
         let databases = [scene.world.database.clone().into()];
         let movers = archiver::wanted(&databases, scene.offers(), &scene.snapshot().operator);

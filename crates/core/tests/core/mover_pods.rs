@@ -11,8 +11,8 @@ use crate::scene::read;
 use crate::world::{Shape, World};
 
 fn pod(mut store: Value, namespace: &str, work: Work) -> Value {
-    store["secret"] = json!("keys");
-    store["namespaces"] = json!({});
+    store["secretRef"] = json!({"name": "keys"});
+    store["namespaceSelector"] = json!({});
     let mover = Mover {
         name: "mover".into(),
         job: "job".into(),
@@ -74,7 +74,7 @@ fn the_chart_limits_masking_pods_to_members_and_dns() {
         Work::Mask(read(json!({"image": "mask"})), [].into()),
         Work::Task(Task::Probe),
     ]
-    .map(|work| pod(json!({"claim": "store"}), "shop", work));
+    .map(|work| pod(json!({"claimName": "store"}), "shop", work));
     assert!(selects(&policy, &mask) && !selects(&policy, &mover));
     assert_eq!(policy["policyTypes"], json!(["Ingress", "Egress"]));
     assert_eq!(policy["ingress"], Value::Null);

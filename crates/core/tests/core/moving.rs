@@ -21,7 +21,7 @@ fn another_class_moves_every_member_and_there_are_never_fewer() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let before = world.names();
-        world.edit(json!({"storage": {"className": "fast"}, "resources": {"memory": "1Gi"}}));
+        world.edit(json!({"storage": {"storageClassName": "fast"}, "resources": {"limits": {"memory": "1Gi"}}}));
         let mut crashing = world.clone();
         for _ in 0..150 {
             world.step();
@@ -51,14 +51,14 @@ fn a_successor_that_does_not_come_costs_nothing_and_is_taken_back() {
     for shape in SHAPES {
         let mut world = World::ready(
             shape,
-            json!({"members": 3, "storage": {"className": "slow"}}),
+            json!({"members": 3, "storage": {"storageClassName": "slow"}}),
         );
         let before = world.names();
         world.unschedulable.insert("orders-3".into());
-        world.edit(json!({"storage": {"className": "fast"}}));
+        world.edit(json!({"storage": {"storageClassName": "fast"}}));
         world.settle();
         assert_eq!(world.engine.members.len(), 3);
-        world.edit(json!({"storage": {"className": "slow"}}));
+        world.edit(json!({"storage": {"storageClassName": "slow"}}));
         assert_eq!(world.settle().activities, []);
         assert_eq!(world.names(), before);
     }
@@ -67,7 +67,7 @@ fn a_successor_that_does_not_come_costs_nothing_and_is_taken_back() {
 #[test]
 fn nobody_leaves_while_another_member_is_silent() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-    world.edit(json!({"storage": {"className": "fast"}}));
+    world.edit(json!({"storage": {"storageClassName": "fast"}}));
     world.until("the successor has joined", |world| {
         world.engine.members.len() == 4
     });
@@ -128,7 +128,7 @@ fn a_move_that_cannot_be_made_is_refused_before_anything_moves() {
     ] {
         let mut world = World::ready(shape, json!({"members": members}));
         let before = world.written.len();
-        world.edit(json!({"storage": {"className": "fast"}}));
+        world.edit(json!({"storage": {"storageClassName": "fast"}}));
         world.settle();
         let said = world.condition("Ready");
         assert!(
@@ -143,12 +143,12 @@ fn a_move_that_cannot_be_made_is_refused_before_anything_moves() {
 fn a_class_that_gives_no_volume_can_be_corrected_before_the_founding() {
     let mut world = World::new(
         Shape::Quorum,
-        json!({"members": 3, "storage": {"className": "fsat"}}),
+        json!({"members": 3, "storage": {"storageClassName": "fsat"}}),
     );
     while world.objects.claims.len() < 3 {
         world.pass(crate::world::Fault::default());
     }
-    world.edit(json!({"storage": {"className": "fast"}}));
+    world.edit(json!({"storage": {"storageClassName": "fast"}}));
     world.pass(crate::world::Fault::default());
     assert_eq!(world.settle().activities, []);
     for name in world.names() {
@@ -161,8 +161,7 @@ fn a_class_that_gives_no_volume_can_be_corrected_before_the_founding() {
 
 #[test]
 fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
-    let growth =
-        json!({"size": "1Gi", "autoGrow": {"threshold": 90, "step": "1Gi", "max": "2560Mi"}});
+    let growth = json!({"size": "1Gi", "autoGrow": {"thresholdPercent": 90, "increment": "1Gi", "maxSize": "2560Mi"}});
     let mut world = World::ready(Shape::Quorum, json!({"members": 3, "storage": growth}));
     let sizes = |world: &mut World| {
         world.settle_with_crashes(1);
@@ -199,11 +198,11 @@ fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
 
 #[test]
 fn a_successor_is_no_smaller_than_a_volume_that_has_grown() {
-    let growth = json!({"autoGrow": {"step": "1Gi", "max": "9Gi"}});
+    let growth = json!({"autoGrow": {"increment": "1Gi", "maxSize": "9Gi"}});
     let mut world = World::ready(Shape::Quorum, json!({"members": 1, "storage": growth}));
     world.full.insert("orders-0".into(), (80, 1));
     world.settle();
-    world.edit(json!({"storage": {"autoGrow": null, "className": "fast"}}));
+    world.edit(json!({"storage": {"autoGrow": null, "storageClassName": "fast"}}));
     world.settle();
     assert_eq!(world.names(), ["orders-1"]);
     assert_eq!(
@@ -215,6 +214,19 @@ fn a_successor_is_no_smaller_than_a_volume_that_has_grown() {
 #[test]
 fn separate_voters_are_not_all_moved_under_the_others() {
     let mut world = World::ready(Shape::Parts, Shape::Parts.spec(3));
-    world.edit(json!({"storage": {"className": "fast"}}));
+    world.edit(json!({"storage": {"storageClassName": "fast"}}));
     assert!(world.refusals()[0].contains("look for keeper only under the names"));
+}
+
+#[test]
+fn a_low_auto_grow_threshold_expands_volumes_without_a_warning() {
+    let growth = json!({"thresholdPercent": 60, "increment": "1Gi", "maxSize": "9Gi"});
+    let spec = json!({"members": 3, "storage": {"autoGrow": growth}});
+    let mut world = World::ready(Shape::Quorum, spec);
+    let claims = world.objects.claims.iter();
+    world.full = claims.map(|it| (it.name_any(), (60, 1000))).collect();
+    assert_eq!(world.settle().activities, []);
+    for claim in &world.objects.claims {
+        assert_eq!(json!(claim)["status"]["capacity"]["storage"], "2Gi");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::{DatabaseStatus, Founder, GroupStatus, MemberRecord};
+use backlot_api::database::{BootstrapMember, DatabaseStatus, GroupStatus, MemberRecord};
 use backlot_api::{Database, labels};
 use backlot_core::build;
 use backlot_core::snapshot::{Answers, ImageFacts, Objects, Observed, Snapshot};
@@ -228,15 +228,15 @@ impl Seen {
     }
 
     fn status(&self, database: &Database) -> DatabaseStatus {
-        let founder = self.founder.map(|ordinal| Founder {
+        let founder = self.founder.map(|ordinal| BootstrapMember {
             member: name(ordinal),
             incarnation: incarnation(ordinal),
             zone: None,
         });
         let group = GroupStatus {
             component: "data".into(),
-            founder,
-            founded: self.founded,
+            bootstrap_member: founder,
+            bootstrapped: self.founded,
             leader: self.leader.map(name),
             epoch: u64::from(self.leader.is_some()),
             members: self.members.iter().filter_map(Member::record).collect(),
@@ -396,7 +396,7 @@ impl Seen {
                 (group["leader"], group["epoch"]) = (json!(name(leader)), json!(1));
             }
             let record = json!({"groups": [group], "immutable": {"data": {}}, "classVersion": "1"});
-            more["annotations"] = json!({labels::FOUNDED: record.to_string()});
+            more["annotations"] = json!({labels::BOOTSTRAPPED: record.to_string()});
         }
         let mut data = serde_json::Map::from_iter([("secret.app".to_owned(), json!("c2VjcmV0"))]);
         for ordinal in 0..9 {

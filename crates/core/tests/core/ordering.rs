@@ -108,7 +108,7 @@ fn an_operation_waits_in_the_queue_for_as_long_as_it_takes() {
     assert_eq!(
         said,
         format!(
-            "False Queued: waits for operation/{}",
+            "False Queued: waits for databaseoperation/{}",
             first.metadata.name.as_ref().unwrap()
         )
     );
@@ -178,7 +178,7 @@ fn a_task_runs_on_one_member_after_the_other_and_once() {
 #[test]
 fn a_member_that_falls_sick_amid_a_move_can_be_rebuilt() {
     let mut world = ready(Shape::Quorum);
-    world.edit(json!({"storage": {"className": "fast"}}));
+    world.edit(json!({"storage": {"storageClassName": "fast"}}));
     world.until("the successor has joined", |world| {
         world.engine.members.len() == 4
     });
@@ -190,4 +190,24 @@ fn a_member_that_falls_sick_amid_a_move_can_be_rebuilt() {
             .starts_with("True Complete")
     );
     assert_eq!(world.settle().activities, []);
+}
+
+#[test]
+fn start_and_completion_times_exclude_the_time_in_the_queue() {
+    let mut world = ready(Shape::Quorum);
+    let mut first = world.order(json!({"rebuild": {"member": "orders-1"}}));
+    let mut second = world.order(json!({"restart": {}}));
+    let running = world.act(&mut first, &[&second]).0.status;
+    assert_eq!(running.start_time, first.metadata.creation_timestamp);
+    assert_eq!(running.completion_time, None);
+    world.wait(10);
+    assert_eq!(world.act(&mut second, &[&first]).0.status.start_time, None);
+
+    world.carry_through(&mut first);
+    world.carry_through(&mut second);
+    let [first, second] = [first, second].map(|it| it.status.unwrap());
+    assert_eq!(first.start_time, running.start_time);
+    assert!(first.start_time < first.completion_time);
+    assert!(first.completion_time <= second.start_time);
+    assert!(second.start_time <= second.completion_time);
 }

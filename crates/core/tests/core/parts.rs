@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::world::{Shape, World};
 
 fn with(keepers: u32, fronts: u32) -> Value {
-    json!({"members": 3, "components": {"keeper": {"members": keepers}, "front": {"members": fronts}}})
+    json!({"members": 3, "components": [{"name": "keeper", "members": keepers}, {"name": "front", "members": fronts}]})
 }
 
 fn names(world: &World) -> Vec<String> {
@@ -24,7 +24,7 @@ fn voters_found_nothing_empty_in_the_place_of_a_restore() {
     image.manifest.backup = serde_json::from_value(backup).unwrap();
     let refusals = |keepers| {
         let mut spec = with(keepers, 0);
-        spec["restoreFrom"] = json!({"store": "vault", "database": "orders"});
+        spec["restoreFrom"] = json!({"storeName": "vault", "databaseName": "orders"});
         World::of(image.clone(), spec).refusals().concat()
     };
     assert!(refusals(3).contains("separate voters"));
@@ -84,7 +84,7 @@ fn whether_the_joined_component_exists_is_settled_by_founding() {
         let mut world = World::ready(Shape::Parts, with(had, 0));
         world.edit(with(wants, 0));
         let refusals = world.refusals();
-        let start = format!("InvalidMemberCount: spec.components.keeper.members: {wants} refused");
+        let start = format!("InvalidMemberCount: spec.components[keeper].members: {wants} refused");
         assert!(
             refusals[0].starts_with(&start) && refusals[0].ends_with(answer),
             "{refusals:?}"

@@ -15,17 +15,18 @@ use crate::world::{Shape, World, from};
 fn edit() -> impl Strategy<Value = Value> {
     prop_oneof![
         prop_oneof![Just(1), Just(3), Just(3)].prop_map(|members| json!({"members": members})),
-        (1..4u8).prop_map(|gib| json!({"resources": {"memory": format!("{gib}Gi")}})),
-        (1..4u8).prop_map(|cpu| json!({"resources": {"cpu": cpu}})),
+        (1..4u8).prop_map(|gib| json!({"resources": {"limits": {"memory": format!("{gib}Gi")}}})),
+        (1..4u8).prop_map(|cpu| json!({"resources": {"limits": {"cpu": cpu}}})),
         (1..4u8).prop_map(|gib| json!({"storage": {"size": format!("{gib}Gi")}})),
-        (0..2u8).prop_map(|class| json!({"storage": {"className": format!("class-{class}")}})),
+        (0..2u8)
+            .prop_map(|class| json!({"storage": {"storageClassName": format!("class-{class}")}})),
         (1..100u8).prop_map(|limit| json!({"config": {"live-limit": limit}})),
         (10..13u8).prop_map(|limit| json!({"config": {"max-connections": limit}})),
         (7..10u8).prop_map(|limit| json!({"config": {"max-workers": limit}})),
         (0..2u8)
             .prop_map(|pool| json!({"placement": {"nodeSelector": {"pool": pool.to_string()}}})),
         Just(json!({"version": "2"})),
-        (0..2u8).prop_map(|team| json!({"placement": {"podLabels": {"team": team.to_string()}}})),
+        (0..2u8).prop_map(|team| json!({"podMetadata": {"labels": {"team": team.to_string()}}})),
     ]
 }
 
@@ -34,7 +35,7 @@ fn world(shape: Shape, members: u32) -> World {
     image.manifest.resize = vec![Resource::Cpu];
     image.verbs.insert(Verb::Reconfigure);
     let mut world = World::of(image, shape.spec(members));
-    world.edit(json!({"resources": {"cpu": 2, "memory": "2Gi"}, "storage": {"size": "2Gi", "className": "class-0"}}));
+    world.edit(json!({"resources": {"limits": {"cpu": 2, "memory": "2Gi"}}, "storage": {"size": "2Gi", "storageClassName": "class-0"}}));
     world.settle();
     world
 }
@@ -128,12 +129,12 @@ fn a_new_image_of_the_class_waits_too_and_leaves_the_database_ready() {
 #[test]
 fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order() {
     for edit in [
-        json!({"resources": {"memory": "3Gi"}}),
+        json!({"resources": {"limits": {"memory": "3Gi"}}}),
         json!({"config": {"max-connections": 11}}),
-        json!({"storage": {"className": "class-1"}}),
+        json!({"storage": {"storageClassName": "class-1"}}),
     ] {
         let mut world = world(Shape::Quorum, 3);
-        world.edit(json!({"changes": {"window": {"schedule": "0 2 * * *", "duration": "1h"}}, "members": 5}));
+        world.edit(json!({"changes": {"maintenanceWindow": {"schedule": "0 2 * * *", "duration": "1h"}}, "members": 5}));
         world.edit(edit);
         assert_eq!(
             world.preview().window_opens.unwrap().to_string(),
@@ -163,36 +164,42 @@ fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order
 
 #[test]
 fn what_gives_a_pod_privileges_is_refused() {
-    for (placement, is_good) in [
+    for (edit, is_good) in [
         (
-            json!({"podLabels": {"team": "a", "app.kubernetes.io/part-of": "shop"}, "podAnnotations": {"example.com/a": "b c"}}),
+            json!({"podMetadata": {"labels": {"team": "a", "app.kubernetes.io/part-of": "shop"}, "annotations": {"example.com/a": "b c"}}}),
             true,
         ),
         (
-            json!({"priorityClassName": "databases", "schedulerName": "storage", "spread": "Zones", "zoneLabel": "rack"}),
+            json!({"placement": {"priorityClassName": "databases", "schedulerName": "storage", "spread": "Zones", "zoneLabel": "rack"}}),
             true,
         ),
-        (json!({"podLabels": {"backlot.dev/revision": "1"}}), false),
-        (json!({"podLabels": {"team": "a b"}}), false),
         (
-            json!({"podAnnotations": {"k8s.v1.cni.cncf.io/networks": "admin"}}),
+            json!({"podMetadata": {"labels": {"backlot.dev/revision": "1"}}}),
+            false,
+        ),
+        (json!({"podMetadata": {"labels": {"team": "a b"}}}), false),
+        (
+            json!({"podMetadata": {"annotations": {"k8s.v1.cni.cncf.io/networks": "admin"}}}),
             false,
         ),
         (
-            json!({"podAnnotations": {"iam.amazonaws.com/role": "admin"}}),
+            json!({"podMetadata": {"annotations": {"iam.amazonaws.com/role": "admin"}}}),
             false,
         ),
         (
-            json!({"podAnnotations": {"io.kubernetes.cri-o.Devices": "/dev/sda"}}),
+            json!({"podMetadata": {"annotations": {"io.kubernetes.cri-o.Devices": "/dev/sda"}}}),
             false,
         ),
-        (json!({"priorityClassName": "system-node-critical"}), false),
+        (
+            json!({"placement": {"priorityClassName": "system-node-critical"}}),
+            false,
+        ),
     ] {
-        let mut world = World::new(Shape::Quorum, json!({"placement": placement}));
-        assert_eq!(world.refusals().is_empty(), is_good, "{placement}");
+        let mut world = World::new(Shape::Quorum, edit.clone());
+        assert_eq!(world.refusals().is_empty(), is_good, "{edit}");
         world.settle();
         let pod = json!(world.objects.pods.first());
-        if placement["schedulerName"].is_string() {
+        if edit["placement"]["schedulerName"].is_string() {
             let (spec, spread) = (&pod["spec"], &pod["spec"]["topologySpreadConstraints"][0]);
             let seen = json!([
                 spec["priorityClassName"],
@@ -223,7 +230,7 @@ fn a_file_without_the_policy_does_not_get_its_edits_through() {
 #[test]
 fn a_setting_orders_members_also_when_they_get_new_pods_with_it() {
     let mut world = world(Shape::Quorum, 3);
-    world.edit(json!({"config": {"max-workers": 7}, "resources": {"memory": "3Gi"}}));
+    world.edit(json!({"config": {"max-workers": 7}, "resources": {"limits": {"memory": "3Gi"}}}));
     world.settle();
     assert_eq!(world.stopped[0], "orders-0");
 }
@@ -232,9 +239,11 @@ fn a_setting_orders_members_also_when_they_get_new_pods_with_it() {
 fn a_closed_window_does_not_hide_that_a_later_edit_waits_for_an_approval() {
     let mut world = world(Shape::Quorum, 3);
     let window = json!({"schedule": "0 2 * * *", "duration": "1h"});
-    world.edit(json!({"changes": {"window": window}, "resources": {"memory": "3Gi"}}));
+    world.edit(json!({"changes": {"maintenanceWindow": window}, "resources": {"limits": {"memory": "3Gi"}}}));
     world.settle();
-    world.edit(json!({"changes": {"approval": "Manual"}, "resources": {"memory": "4Gi"}}));
+    world.edit(
+        json!({"changes": {"approval": "Manual"}, "resources": {"limits": {"memory": "4Gi"}}}),
+    );
     world.settle();
     assert!(
         world

@@ -44,8 +44,7 @@ fn pod_uids(world: &World) -> [Value; 3] {
 
 fn auxiliary_pods(world: &World) -> Vec<Value> {
     let snapshot = world.snapshot();
-    let store =
-        json!({"metadata": {"name": "s"}, "spec": {"claim": "c", "secret": "s", "namespaces": {}}});
+    let store = json!({"metadata": {"name": "s"}, "spec": {"claimName": "c", "secretRef": {"name": "s"}, "namespaceSelector": {}}});
     let mover = |work| {
         let mover = Mover {
             name: "m".into(),
@@ -114,10 +113,11 @@ fn a_default_request_removes_only_the_built_in_limit_of_that_resource() {
 
 #[test]
 fn a_database_overrides_the_defaults() {
-    let placement = json!({"nodeSelector": {"disk": "ssd"}, "priorityClassName": "low", "podLabels": {"cost-center": "shop"}});
+    let placement = json!({"nodeSelector": {"disk": "ssd"}, "priorityClassName": "low"});
+    let metadata = json!({"labels": {"cost-center": "shop"}});
     let world = installed(
         company(),
-        json!({"placement": placement, "resources": {"cpu": "250m"}}),
+        json!({"placement": placement, "podMetadata": metadata, "resources": {"limits": {"cpu": "250m"}}}),
     );
     let pod = pod(&world, "orders-0");
     assert_eq!(pod["metadata"]["labels"]["cost-center"], "shop");
@@ -169,7 +169,7 @@ fn a_new_default_node_selector_does_not_separate_a_member_from_its_volume() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.unreachable.extend(world.volume_name("orders-1"));
     world.platform = read(company());
-    world.edit(json!({"placement": {"podLabels": {"restart": "1"}}}));
+    world.edit(json!({"podMetadata": {"labels": {"restart": "1"}}}));
     assert_eq!(world.settle().activities, []);
     assert_eq!(
         pod(&world, "orders-0")["spec"]["nodeSelector"]["pool"],
@@ -199,30 +199,30 @@ fn a_cpu_request_needs_no_limit_and_cannot_exceed_one() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let container = &pod(&world, "orders-0")["spec"]["containers"][0];
     assert_eq!(container["resources"]["requests"]["cpu"], "50m");
-    world.edit(json!({"resources": {"cpuRequest": "250m"}}));
+    world.edit(json!({"resources": {"requests": {"cpu": "250m"}}}));
     world.settle();
     let resources = &pod(&world, "orders-0")["spec"]["containers"][0]["resources"];
     assert_eq!(resources["requests"]["cpu"], "250m");
     assert_eq!(resources["limits"]["cpu"], Value::Null);
-    world.edit(json!({"resources": {"cpu": "100m"}}));
-    assert!(world.refusals()[0].contains("cpuRequest: `250m` exceeds the limit"));
+    world.edit(json!({"resources": {"limits": {"cpu": "100m"}}}));
+    assert!(world.refusals()[0].contains("requests.cpu: `250m` exceeds the limit"));
 }
 
 #[test]
 fn each_restriction_names_the_value_that_lifts_it() {
     for (spec, value, pattern) in [
         (
-            json!({"placement": {"podLabels": {"istio.io/dataplane-mode": "none"}}}),
+            json!({"podMetadata": {"labels": {"istio.io/dataplane-mode": "none"}}}),
             "metadataKeys",
             "istio.io/*",
         ),
         (
-            json!({"placement": {"podAnnotations": {"k8s.v1.cni.cncf.io/networks": "a"}}}),
+            json!({"podMetadata": {"annotations": {"k8s.v1.cni.cncf.io/networks": "a"}}}),
             "metadataKeys",
             "k8s.v1.cni.cncf.io/networks",
         ),
         (
-            json!({"placement": {"podAnnotations": {"io.runtime": "a"}}}),
+            json!({"podMetadata": {"annotations": {"io.runtime": "a"}}}),
             "metadataKeys",
             "io.runtime",
         ),
@@ -256,5 +256,19 @@ fn no_exception_opens_the_keys_that_backlot_manages() {
         );
         world.platform = read(json!({"allow": {"metadataKeys": ["*"]}}));
         assert!(world.refusals()[0].contains("Backlot manages this key"));
+    }
+}
+
+#[test]
+fn either_memory_field_sets_both_request_and_limit() {
+    for resources in [
+        json!({"requests": {"memory": "1Gi"}}),
+        json!({"limits": {"memory": "1Gi"}}),
+        json!({"requests": {"memory": "1024Mi"}, "limits": {"memory": "1Gi"}}),
+    ] {
+        let world = World::ready(Shape::Quorum, json!({"members": 3, "resources": resources}));
+        let actual = &pod(&world, "orders-0")["spec"]["containers"][0]["resources"];
+        assert_eq!(actual["requests"]["memory"], "1073741824");
+        assert_eq!(actual["limits"]["memory"], "1073741824");
     }
 }

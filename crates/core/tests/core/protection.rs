@@ -1,7 +1,7 @@
 //! Backups, restores and trials.
 
 use backlot_api::job::Task;
-use backlot_api::{Backup, BackupStore, labels};
+use backlot_api::{BackupStore, DatabaseBackup, labels};
 use backlot_core::protection::{self, Act, archiver};
 use backlot_core::{reconcile, validate};
 use backlot_standard::backup::{LogState, LogStatus};
@@ -13,7 +13,7 @@ use crate::scene::{Scene, read};
 
 #[test]
 fn a_schedule_backs_up_at_once_then_in_its_time_and_objects_mirror_the_store() {
-    let mut scene = Scene::new(json!({"members": 3, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 3, "backup": {"storeName": "vault"}}));
     scene.settle();
     scene.assert("Protected", "False NoBackupYet");
     let Some(Task::Backup(cluster, _)) = scene.task() else {
@@ -43,7 +43,7 @@ fn a_schedule_backs_up_at_once_then_in_its_time_and_objects_mirror_the_store() {
 
 #[test]
 fn a_failed_backup_is_told_and_tried_again_and_few_failures_are_kept() {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
     scene.settle();
     for _ in 0..5 {
         scene.answer(&json!({"failed": "the store is full"}));
@@ -60,10 +60,13 @@ fn a_failed_backup_is_told_and_tried_again_and_few_failures_are_kept() {
 #[test]
 fn a_backup_that_cannot_start_gives_way_when_the_store_is_corrected_and_others_say_that_they_wait()
 {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
     scene.settle();
     scene.now += SignedDuration::from_secs(1);
-    scene.ask(Backup::new("second", read(json!({"database": "orders"}))));
+    scene.ask(DatabaseBackup::new(
+        "second",
+        read(json!({"databaseName": "orders"})),
+    ));
     scene.settle();
     assert!(
         json!(scene.backups.last().unwrap().status)
@@ -72,7 +75,7 @@ fn a_backup_that_cannot_start_gives_way_when_the_store_is_corrected_and_others_s
     );
     let other = BackupStore::new("other", scene.stores[0].spec.clone());
     scene.stores.push(other.into());
-    scene.world.database.spec.backup = read(json!({"store": "other"}));
+    scene.world.database.spec.backup = read(json!({"storeName": "other"}));
     scene.mover = None;
     scene.settle();
     assert_eq!(
@@ -83,19 +86,23 @@ fn a_backup_that_cannot_start_gives_way_when_the_store_is_corrected_and_others_s
 
 #[test]
 fn wrong_settings_are_told_and_a_default_holds_where_there_are_none() {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "valut"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "valut"}}));
     scene.settle();
     scene.assert("Protected", "False StoreNotFound");
     scene
         .world
-        .edit(json!({"backup": {"store": "vault", "schedule": "0 25 * * *"}}));
+        .edit(json!({"backup": {"storeName": "vault", "schedule": "0 25 * * *"}}));
+    scene.settle();
+    scene.assert("Protected", "False InvalidSchedule");
+    let unknown_zone = json!({"schedule": "0 2 * * *", "timeZone": "Mars/Olympus"});
+    scene.world.edit(json!({"backup": unknown_zone}));
     scene.settle();
     scene.assert("Protected", "False InvalidSchedule");
     scene.world.edit(json!({"backup": null}));
-    scene.stores[0].spec.default = read(json!({}));
+    scene.stores[0].spec.default_policy = read(json!({}));
     scene.complete("a", &["a"]);
     scene.assert("Protected", "True");
-    scene.stores[0].spec.namespaces = read(json!({"matchLabels": {"tier": "gold"}}));
+    scene.stores[0].spec.namespace_selector = read(json!({"matchLabels": {"tier": "gold"}}));
     scene.settle();
     let conditions = scene.world.database.status.unwrap().conditions;
     assert!(conditions.iter().all(|it| it.type_ != "Protected"));
@@ -104,7 +111,7 @@ fn wrong_settings_are_told_and_a_default_holds_where_there_are_none() {
 #[test]
 fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
     let mut scene =
-        Scene::new(json!({"members": 3, "backup": {"store": "vault", "logArchive": true}}));
+        Scene::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
     assert!(scene.world.plan().view.unwrap().log_archive);
     scene.settle();
     scene.complete("a", &["a"]);
@@ -124,7 +131,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
     scene.settle();
     scene.assert("Protected", "False LogArchiveLagging");
     let told = scene.world.database.status.clone().unwrap().backup.unwrap();
-    assert_eq!(told.recoverable_to.unwrap().0.as_second(), since + 600);
+    assert_eq!(told.latest_restore_time.unwrap().0.as_second(), since + 600);
 
     let (databases, operator) = (
         [scene.world.database.clone().into()],
@@ -143,7 +150,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
 #[test]
 fn a_trial_is_judged_and_thrown_away_and_no_other_database_is() {
     let mut scene =
-        Scene::new(json!({"members": 3, "backup": {"store": "vault", "verify": "weekly"}}));
+        Scene::new(json!({"members": 3, "backup": {"storeName": "vault", "verify": "Weekly"}}));
     let end = |scene: &mut Scene, status: &str, reason: &str| {
         let told = json!({"type": "Restored", "status": status, "reason": reason, "message": "", "lastTransitionTime": scene.now});
         scene.trial.as_mut().unwrap().status = read(json!({"conditions": [told]}));
@@ -185,7 +192,7 @@ fn a_trial_is_judged_and_thrown_away_and_no_other_database_is() {
 
 #[test]
 fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
-    let from = json!({"store": "vault", "database": "shop/orders"});
+    let from = json!({"storeName": "vault", "databaseName": "shop/orders"});
     let mut scene = Scene::new(json!({"members": 3, "restoreFrom": from}));
     let founds = |scene: &Scene| {
         let snapshot = scene.snapshot();
@@ -196,7 +203,8 @@ fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
     scene.settle();
     scene.assert("Restored", "False RestoreNotGranted");
     assert_eq!(scene.task(), None);
-    scene.stores[0].spec.copies = read(json!([{"from": "shop", "to": "default"}]));
+    scene.stores[0].spec.restore_grants =
+        read(json!([{"fromNamespace": "shop", "toNamespace": "default"}]));
     scene.settle();
     scene.answer(&json!({"failed": "no backup fits"}));
     scene.world.step();
@@ -213,9 +221,9 @@ fn nothing_is_founded_before_the_founder_has_a_whole_backup() {
 #[test]
 fn data_that_was_left_is_never_taken_for_a_restore() {
     let mut scene = Scene::new(json!({"members": 1}));
-    scene
-        .world
-        .recreate(json!({"members": 1, "restoreFrom": {"store": "vault", "database": "orders"}}));
+    scene.world.recreate(
+        json!({"members": 1, "restoreFrom": {"storeName": "vault", "databaseName": "orders"}}),
+    );
     assert!(
         scene
             .world
@@ -228,7 +236,7 @@ fn data_that_was_left_is_never_taken_for_a_restore() {
 #[test]
 fn a_store_that_is_away_costs_no_spool_and_silent_members_protect_nothing() {
     let mut scene = Scene::new(json!({"members": 1}));
-    scene.stores[0].spec.default = read(json!({"logArchive": true}));
+    scene.stores[0].spec.default_policy = read(json!({"logArchive": true}));
     scene.log = Some(LogStatus {
         since: 0,
         state: LogState::Current,
@@ -249,15 +257,15 @@ fn a_store_that_is_away_costs_no_spool_and_silent_members_protect_nothing() {
 
 #[test]
 fn a_backup_names_the_version_that_members_run_and_its_trial_has_their_room() {
-    let growth = json!({"autoGrow": {"step": "1Gi", "max": "9Gi"}});
+    let growth = json!({"autoGrow": {"increment": "1Gi", "maxSize": "9Gi"}});
     let mut scene = Scene::new(
-        json!({"members": 3, "storage": growth, "backup": {"store": "vault", "verify": "weekly"}}),
+        json!({"members": 3, "storage": growth, "backup": {"storeName": "vault", "verify": "Weekly"}}),
     );
     scene.world.full.insert("orders-0".into(), (80, 1));
     scene.world.settle();
-    scene
-        .world
-        .edit(json!({"changes": {"window": {"schedule": "0 2 * * *", "duration": "1h"}}}));
+    scene.world.edit(
+        json!({"changes": {"maintenanceWindow": {"schedule": "0 2 * * *", "duration": "1h"}}}),
+    );
     let mut newer = scene.world.image.clone();
     (newer.pinned, newer.manifest.version) = ("acme@sha256:2".into(), "1.2.4".into());
     scene.world.publish(newer);
@@ -275,7 +283,7 @@ fn a_backup_names_the_version_that_members_run_and_its_trial_has_their_room() {
 #[test]
 fn a_trial_without_room_in_the_quota_says_nothing_of_the_backup() {
     let mut scene =
-        Scene::new(json!({"members": 1, "backup": {"store": "vault", "verify": "weekly"}}));
+        Scene::new(json!({"members": 1, "backup": {"storeName": "vault", "verify": "Weekly"}}));
     scene.settle();
     scene.complete("a", &["a"]);
     for (reason, is_judged) in [("QuotaExceeded", false), ("PodNotStarting", true)] {

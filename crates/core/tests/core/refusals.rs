@@ -129,7 +129,7 @@ fn acme(versions: &[&str]) -> DatabaseClass {
         .map(|version| json!({"version": version, "image": format!("acme:{version}")}))
         .collect();
     let mut class: DatabaseClass = serde_json::from_value(json!({
-        "apiVersion": "backlot.dev/v1alpha1", "kind": "DatabaseClass", "metadata": {"name": "acme"}, "spec": {"versions": list},
+        "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass", "metadata": {"name": "acme"}, "spec": {"versions": list},
     }))
     .unwrap();
     class.status = Some(serde_json::from_value(json!({"conditions": []})).unwrap());
@@ -139,7 +139,7 @@ fn acme(versions: &[&str]) -> DatabaseClass {
 fn asked(version: Option<&str>) -> Database {
     Database::new(
         NAME,
-        serde_json::from_value(json!({"class": "acme", "version": version})).unwrap(),
+        serde_json::from_value(json!({"className": "acme", "version": version})).unwrap(),
     )
 }
 
@@ -208,7 +208,7 @@ fn images_that_cannot_be_used_say_why() {
     assert_eq!(
         image_refusals(),
         [
-            "ClassNotFound: spec.class: there is no DatabaseClass acme. List them: kubectl get \
+            "ClassNotFound: spec.className: there is no DatabaseClass acme. List them: kubectl get \
              databaseclasses",
             "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
@@ -333,7 +333,7 @@ fn obstacles() -> Vec<String> {
     let unwell = world.plan();
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.refused_pods = Some("Kubernetes refuses its next pod: no".into());
-    world.edit(json!({"members": 3, "resources": {"memory": "1Gi"}}));
+    world.edit(json!({"members": 3, "resources": {"limits": {"memory": "1Gi"}}}));
     let refused_pod = world.plan();
     let activities = lost_quorum.activities.iter().chain(&unwell.activities);
     let activities = activities.chain(&refused_pod.activities);

@@ -10,7 +10,7 @@ fn ready(live: &[Resource]) -> World {
     image.manifest.resize = live.to_vec();
     let mut world = World::of(
         image,
-        json!({"members": 3, "resources": {"cpu": "1", "memory": "1Gi"}}),
+        json!({"members": 3, "resources": {"limits": {"cpu": "1", "memory": "1Gi"}}}),
     );
     world.settle();
     world
@@ -36,11 +36,11 @@ fn only_more_of_what_the_engine_takes_live_restarts_nobody() {
         (&[], 2, 1, 3),
     ] {
         let mut world = ready(live);
-        world.edit(json!({"resources": {"cpu": cpu, "memory": format!("{gib}Gi")}}));
+        world.edit(json!({"resources": {"limits": {"cpu": cpu, "memory": format!("{gib}Gi")}}}));
         world.settle_with_crashes(1);
         all_have(&mut world, cpu, gib);
         assert_eq!(world.stopped.len(), restarts, "{live:?}");
-        world.edit(json!({"resources": {"cpu": 1, "memory": "1Gi"}}));
+        world.edit(json!({"resources": {"limits": {"cpu": 1, "memory": "1Gi"}}}));
         all_have(&mut world, 1, 1);
         assert_eq!(world.stopped.len(), restarts + 3);
     }
@@ -50,7 +50,7 @@ fn only_more_of_what_the_engine_takes_live_restarts_nobody() {
 fn without_room_on_its_node_a_member_gets_a_new_pod() {
     let mut world = ready(&[Resource::Cpu]);
     world.has_room = false;
-    world.edit(json!({"resources": {"cpu": 2}}));
+    world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
     world.settle();
     assert!(world.condition("Progressing").starts_with("True Resizing"));
     world.wait(2);
@@ -62,9 +62,9 @@ fn without_room_on_its_node_a_member_gets_a_new_pod() {
 fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
     for steps in 0..16 {
         let mut world = ready(&[Resource::Cpu]);
-        world.edit(json!({"resources": {"cpu": 2}}));
+        world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
         (0..steps).for_each(|_| drop(world.step()));
-        world.edit(json!({"resources": {"cpu": 1}}));
+        world.edit(json!({"resources": {"limits": {"cpu": 1}}}));
         all_have(&mut world, 1, 1);
     }
 }
@@ -72,7 +72,7 @@ fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
 #[test]
 fn a_member_whose_update_was_put_off_gets_it_later() {
     let mut world = ready(&[Resource::Cpu]);
-    world.edit(json!({"resources": {"cpu": 2}}));
+    world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
     world.pass(crate::world::Fault::default());
     let group = &mut world.database.status.as_mut().unwrap().groups[0];
     (group.changes, group.members[1].revision) = (vec![], group.revision);
@@ -88,7 +88,7 @@ fn without_in_place_resize_pods_are_replaced_without_waiting() {
         pod.status.as_mut().unwrap().container_statuses =
             serde_json::from_value(containers).unwrap();
     }
-    world.edit(json!({"resources": {"cpu": 2}}));
+    world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
     all_have(&mut world, 2, 1);
     assert_eq!(world.stopped, ["orders-1", "orders-2", "orders-0"]);
 }
@@ -97,14 +97,17 @@ fn without_in_place_resize_pods_are_replaced_without_waiting() {
 fn a_cpu_limit_from_a_limit_range_does_not_prevent_a_resize() {
     let mut image = Shape::Elected.image();
     image.manifest.resize = vec![Resource::Memory];
-    let mut world = World::of(image, json!({"members": 3, "resources": {"memory": "1Gi"}}));
+    let mut world = World::of(
+        image,
+        json!({"members": 3, "resources": {"limits": {"memory": "1Gi"}}}),
+    );
     world.settle();
     for pod in &mut world.objects.pods {
         let limits = json!({"limits": {"cpu": "500m", "memory": "1Gi"}});
         pod.spec.as_mut().unwrap().containers[0].resources =
             serde_json::from_value(limits).unwrap();
     }
-    world.edit(json!({"resources": {"memory": "2Gi"}}));
+    world.edit(json!({"resources": {"limits": {"memory": "2Gi"}}}));
     assert_eq!(world.settle().activities, []);
     assert_eq!(world.stopped, [""; 0]);
 }

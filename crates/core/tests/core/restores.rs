@@ -1,7 +1,7 @@
 //! A restore is complete or refused.
 
 use backlot_api::job::Task;
-use backlot_api::{Operation, labels};
+use backlot_api::{DatabaseOperation, labels};
 use backlot_core::plan::Write;
 use backlot_core::snapshot::Snapshot;
 use backlot_core::{reconcile, status, validate, view};
@@ -14,7 +14,7 @@ use crate::scene::{Scene, read};
 use crate::world::Shape;
 
 fn from() -> Value {
-    json!({"store": "vault", "database": "orders"})
+    json!({"storeName": "vault", "databaseName": "orders"})
 }
 
 /// Orders an in-place restore.
@@ -26,10 +26,10 @@ fn order(scene: Scene, replaces: Option<&str>) -> Scene {
 fn order_with(mut scene: Scene, replaces: Option<&str>, mut restore: Value) -> Scene {
     let own = json!(scene.world.database.status)["clusterUid"].take();
     restore["from"] = from();
-    restore["replaces"] = replaces.map_or(own, Value::from);
-    let operation: Operation = read(json!({
+    restore["clusterUid"] = replaces.map_or(own, Value::from);
+    let operation: DatabaseOperation = read(json!({
         "metadata": {"name": "back", "uid": "back", "creationTimestamp": scene.now},
-        "spec": {"database": "orders", "restore": restore},
+        "spec": {"databaseName": "orders", "restore": restore},
     }));
     scene.operations = vec![operation.into()];
     scene.settle();
@@ -62,13 +62,9 @@ fn stops_members(scene: &Scene) -> bool {
 }
 
 fn assert_failed(scene: &Scene, reason: &str, words: &str) {
-    let failed = scene.operations[0]
-        .status
-        .as_ref()
-        .unwrap()
-        .conditions
-        .last()
-        .unwrap();
+    let status = scene.operations[0].status.as_ref().unwrap();
+    assert!(status.start_time.is_some() && status.start_time <= status.completion_time);
+    let failed = status.conditions.last().unwrap();
     assert_eq!((&*failed.type_, &*failed.reason), ("Failed", reason));
     assert!(failed.message.contains(words), "{}", failed.message);
     assert!(scene.trial.is_none() && !stops_members(scene));
@@ -139,7 +135,7 @@ fn an_in_place_restore_that_breaks_running_clients_must_be_acknowledged() {
 #[test]
 fn an_in_place_restore_needs_consent_and_an_accepted_spec() {
     let scene = order(Scene::new(json!({"members": 3})), Some("another"));
-    assert_failed(&scene, "RestoreRefused", "spec.restore.replaces");
+    assert_failed(&scene, "RestoreRefused", "spec.restore.clusterUid");
     for (edit, words) in [
         (json!({"members": 1000}), "spec is refused"),
         (
@@ -201,7 +197,9 @@ fn a_failed_restore_is_retried_in_a_pod_with_the_new_memory() {
     let mut scene = Scene::new(json!({"members": 1, "restoreFrom": from()}));
     scene.settle();
     scene.answer(&json!({"refused": "too little memory"}));
-    scene.world.edit(json!({"resources": {"memory": "7Gi"}}));
+    scene
+        .world
+        .edit(json!({"resources": {"limits": {"memory": "7Gi"}}}));
     for _ in 0..40 {
         scene.settle();
         if scene.task().is_some() {
@@ -219,7 +217,7 @@ fn a_failed_restore_is_retried_in_a_pod_with_the_new_memory() {
 
 #[test]
 fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
-    let spec = json!({"members": 3, "backup": {"store": "vault"}});
+    let spec = json!({"members": 3, "backup": {"storeName": "vault"}});
     let mut scene = Scene::of(Shape::Quorum, json!({"restoreSpaceFactor": 2}), spec);
     scene.settle();
     scene.complete("a", &["a"]);
@@ -228,7 +226,7 @@ fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
         .status
         .as_mut()
         .unwrap()
-        .taken
+        .result
         .as_mut()
         .unwrap()
         .bytes = 500 << 20;
@@ -245,12 +243,13 @@ fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
 
 #[test]
 fn separate_voters_are_neither_protected_nor_restored_in_place() {
-    let spec = json!({"components": {"keeper": {"members": 3}}, "backup": {"store": "vault"}});
+    let spec =
+        json!({"components": [{"name": "keeper", "members": 3}], "backup": {"storeName": "vault"}});
     let mut scene = Scene::of(Shape::Parts, json!({}), spec);
     scene.world.settle();
     scene.settle();
     scene.complete("a", &["a"]);
-    scene.assert("Protected", "False NotRestorable: spec.components.keeper");
+    scene.assert("Protected", "False NotRestorable: spec.components[keeper]");
     assert_failed(&order(scene, None), "RestoreRefused", "separate voters");
 }
 
@@ -329,7 +328,7 @@ fn record_status(scene: &mut Scene, snapshot: &Snapshot) {
 
 #[test]
 fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
     scene.settle();
     scene.complete("a", &["a"]);
     scene.world.edit(json!({"stopped": true}));
@@ -349,14 +348,14 @@ fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
     scene.settle();
     scene.assert("Available", "False Stopped");
     scene.assert("Protected", "False NoBackupYet");
-    assert!(json!(scene.world.database.status)["backup"]["lastBackup"].is_null());
+    assert!(json!(scene.world.database.status)["backup"]["lastBackupTime"].is_null());
 }
 
 /// Otherwise the restored members would restart after the switch, to turn archiving on.
 #[test]
 fn staged_members_spool_their_log_if_the_target_archives_it() {
     for archives in [false, true] {
-        let backup = json!({"store": "vault", "logArchive": archives});
+        let backup = json!({"storeName": "vault", "logArchive": archives});
         let scene = order(Scene::new(json!({"members": 3, "backup": backup})), None);
         let mut snapshot = scene.snapshot();
         let wanted = validate::routed(&snapshot).unwrap();

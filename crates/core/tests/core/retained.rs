@@ -1,6 +1,6 @@
 //! What survives the loss of a namespace, or of the status of its objects.
 
-use backlot_api::{Backup, labels};
+use backlot_api::{DatabaseBackup, labels};
 use backlot_core::escrow::Escrow;
 use backlot_core::receipt;
 use k8s_openapi::ByteString;
@@ -102,22 +102,25 @@ fn a_database_without_status_adopts_its_pods_and_remembers_its_requests() {
     assert_eq!(world.stopped, [""; 0]);
 }
 
-/// The status of a Backup that is recreated with its annotations and this metadata.
+/// The status of a DatabaseBackup that is recreated with its annotations and this metadata.
 fn restored_status(complete: &str, metadata: &Value) -> Value {
     let time = "2026-01-01T00:00:00Z";
     let condition = json!({"type": "Complete", "status": complete, "reason": "Stored", "message": "", "lastTransitionTime": time});
     let mut backup = json!({
         "metadata": {"name": "nightly", "namespace": "shop", "uid": "old"},
-        "spec": {"database": "orders"},
+        "spec": {"databaseName": "orders"},
         "status": {"clusterUid": "cluster", "conditions": [condition]},
     });
-    let patch = receipt::patch(&from::<Backup>(backup.clone())).unwrap();
+    let patch = receipt::patch(&from::<DatabaseBackup>(backup.clone())).unwrap();
     assert!(patch["metadata"]["annotations"][labels::RECEIPT].is_string());
     merge(&mut backup, &patch);
-    assert_eq!(receipt::patch(&from::<Backup>(backup.clone())), None);
+    assert_eq!(
+        receipt::patch(&from::<DatabaseBackup>(backup.clone())),
+        None
+    );
     merge(&mut backup, &json!({"status": null, "metadata": metadata}));
     json!(receipt::with_restored_status(
-        &from::<Backup>(backup),
+        &from::<DatabaseBackup>(backup),
         time.parse().unwrap()
     ))["status"]
         .clone()

@@ -111,7 +111,7 @@ fn an_engine_that_calls_itself_degraded_gets_the_restart_that_may_cure_it() {
     ] {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.engine.alarm = true;
-        world.edit(json!({"resources": {"memory": "1Gi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));
         (0..20).for_each(|_| drop(world.step()));
         assert!(memory(&world) <= 1, "it has a minute to catch up");
         (0..200).for_each(|_| drop(world.step()));
@@ -250,7 +250,9 @@ fn what_stays_as_it_was_hides_no_outage() {
 #[test]
 fn settings_that_need_the_new_pod_do_not_hold_it_up() {
     let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
-    world.edit(json!({"resources": {"memory": "1Gi"}, "config": {"max-connections": 200}}));
+    world.edit(
+        json!({"resources": {"limits": {"memory": "1Gi"}}, "config": {"max-connections": 200}}),
+    );
     let mut snapshot = world.snapshot();
     for agent in snapshot.agents.values_mut() {
         let Observed::Known(status) = agent else {

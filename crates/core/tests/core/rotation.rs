@@ -195,7 +195,7 @@ fn all_is_replaced_step_by_step_and_the_old_password_ends_with_its_overlap() {
 
 #[test]
 fn clients_are_cut_off_only_by_who_asks_for_no_overlap() {
-    let mut scene = Scene::new(Method::Cutover, &json!({"every": "30d"}));
+    let mut scene = Scene::new(Method::Cutover, &json!({"interval": "30d"}));
     let (before, password) = (scene.secret(), scene.world.bound("password"));
     scene.world.edit(json!({"rotation": {"requestId": "1"}}));
     scene.run();
@@ -232,8 +232,8 @@ fn a_member_that_is_added_amid_it_gets_both_keys() {
         "{}",
         scene.message()
     );
-    scene.world.edit(json!({"rotation": {"every": "1s"}}));
-    assert!(scene.world.refusals()[0].contains("spec.rotation.every"));
+    scene.world.edit(json!({"rotation": {"interval": "1s"}}));
+    assert!(scene.world.refusals()[0].contains("spec.rotation.interval"));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn ready_never_waits_for_a_schedule_and_no_image_comes_that_could_not_finish() {
     scene.world.publish(image);
     scene
         .world
-        .edit(json!({"rotation": {"overlap": "0s", "every": "1d"}}));
+        .edit(json!({"rotation": {"overlap": "0s", "interval": "1d"}}));
     scene.run();
     assert!(
         scene.message().ends_with("last requestId 1"),

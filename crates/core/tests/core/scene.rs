@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use backlot_api::job::Task;
-use backlot_api::{Backup, BackupStore, Database, Operation, Shared, VolumeSnapshot, labels};
+use backlot_api::{
+    BackupStore, Database, DatabaseBackup, DatabaseOperation, Shared, VolumeSnapshot, labels,
+};
 use backlot_core::protection::mover::{Mover, Work};
 use backlot_core::protection::stores::Offers;
 use backlot_core::protection::{self, Act, Facts};
@@ -26,10 +28,10 @@ pub struct Scene {
     pub world: World,
     pub now: Timestamp,
     pub stores: Vec<Shared<BackupStore>>,
-    pub backups: Vec<Shared<Backup>>,
+    pub backups: Vec<Shared<DatabaseBackup>>,
     pub snapshots: Vec<Shared<VolumeSnapshot>>,
     pub in_use: Vec<String>,
-    pub operations: Vec<Shared<Operation>>,
+    pub operations: Vec<Shared<DatabaseOperation>>,
     pub mover: Option<(Mover, Pod)>,
     pub trial: Option<Database>,
     pub log: Option<LogStatus>,
@@ -56,7 +58,7 @@ impl Scene {
         image.manifest.backup = read(backup);
         let mut world = World::of(image, spec);
         (0..40).for_each(|_| drop(world.step()));
-        let store = json!({"claim": "vault", "secret": "vault", "namespaces": {}, "volumeSnapshotClasses": ["fast"]});
+        let store = json!({"claimName": "vault", "secretRef": {"name": "vault"}, "namespaceSelector": {}, "volumeSnapshotClassNames": ["fast"]});
         Self {
             world,
             now: "2026-12-01T12:00:00Z".parse().unwrap(),
@@ -178,7 +180,7 @@ impl Scene {
         panic!("never at rest: {:?}", self.acts());
     }
 
-    pub fn ask(&mut self, mut backup: Backup) {
+    pub fn ask(&mut self, mut backup: DatabaseBackup) {
         backup.metadata.uid.clone_from(&backup.metadata.name);
         backup.metadata.creation_timestamp = Some(self.now.into());
         self.backups.push(backup.into());
@@ -206,8 +208,8 @@ impl Scene {
 
     pub fn complete(&mut self, snapshot: &str, kept: &[&str]) {
         let taken = json!({
-            "snapshot": snapshot, "member": "orders-1", "started": self.now, "finished": self.now,
-            "bytes": 1, "storedBytes": 1, "consistency": "exact", "logFrom": self.log.map(|_| "01"),
+            "snapshot": snapshot, "member": "orders-1", "startTime": self.now, "completionTime": self.now,
+            "bytes": 1, "storedBytes": 1, "consistency": "Exact", "logFrom": self.log.map(|_| "01"),
         });
         self.answer(&json!({"taken": {"taken": taken, "kept": kept}}));
     }

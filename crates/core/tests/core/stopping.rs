@@ -1,6 +1,6 @@
 //! `spec.stopped`, and restarts that people order.
 
-use backlot_api::Operation;
+use backlot_api::DatabaseOperation;
 use backlot_core::plan::Write;
 use backlot_core::{reconcile, validate};
 use serde_json::{Value, json};
@@ -92,14 +92,14 @@ fn a_stopped_database_misses_its_secret_and_starts_with_the_image_that_it_had() 
 }
 
 /// One step of an Operation; answers its conditions.
-fn operate(world: &mut World, operation: &mut Operation) -> Value {
+fn operate(world: &mut World, operation: &mut DatabaseOperation) -> Value {
     world.act(operation, &[]);
     json!(operation.status)["conditions"].clone()
 }
 
-fn restart(world: &World) -> Operation {
+fn restart(world: &World) -> DatabaseOperation {
     let metadata = json!({"name": "again", "creationTimestamp": world.snapshot().now});
-    from(json!({"metadata": metadata, "spec": {"database": "orders", "restart": {}}}))
+    from(json!({"metadata": metadata, "spec": {"databaseName": "orders", "restart": {}}}))
 }
 
 #[test]
@@ -140,5 +140,5 @@ fn a_restart_that_cannot_begin_is_given_up() {
     (0..100).for_each(|_| drop(world.step()));
     world.edit(json!({"paused": false}));
     assert_eq!(operate(&mut world, &mut operation)[1]["type"], "Failed");
-    assert_eq!(world.database.status.unwrap().restart_ordered, None);
+    assert_eq!(world.database.status.unwrap().restart_request_time, None);
 }

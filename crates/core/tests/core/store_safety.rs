@@ -14,7 +14,7 @@ use crate::scene::{Scene, read};
 
 fn protected() -> Scene {
     let mut scene =
-        Scene::new(json!({"members": 3, "backup": {"store": "vault", "logArchive": true}}));
+        Scene::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
     scene.log = read(json!({"since": 0, "state": "current"}));
     scene.settle();
     scene.complete("a", &["a"]);
@@ -51,27 +51,33 @@ fn a_gap_ends_protection_until_an_automatic_backup_follows() {
     scene.archive = read(json!({"problem": problem}));
     scene.pass(3);
     scene.assert("Protected", "False ArchiveDamaged");
-    assert_eq!(backup_status(&scene)["recoverableTo"], json!(start));
+    assert_eq!(backup_status(&scene)["latestRestoreTime"], json!(start));
     scene.complete("b", &["a", "b"]);
     scene.assert("Protected", "True");
-    assert_eq!(backup_status(&scene)["recoverableFrom"], json!(scene.now));
+    assert_eq!(
+        backup_status(&scene)["earliestRestoreTime"],
+        json!(scene.now)
+    );
     scene.pass(3);
     assert_eq!(scene.task(), None);
 }
 
 #[test]
 fn recovery_and_verification_start_where_the_log_does() {
-    let backup = json!({"store": "vault", "logArchive": true, "verify": "daily"});
+    let backup = json!({"storeName": "vault", "logArchive": true, "verify": "Daily"});
     let mut scene = Scene::new(json!({"members": 1, "backup": backup}));
     scene.settle();
     scene.complete("a", &["a"]);
     scene.log = read(json!({"since": scene.now.as_second() + 1, "state": "current"}));
     scene.pass(1);
     scene.complete("b", &["a", "b"]);
-    assert_eq!(backup_status(&scene)["recoverableFrom"], json!(scene.now));
+    assert_eq!(
+        backup_status(&scene)["earliestRestoreTime"],
+        json!(scene.now)
+    );
     let from = scene.trial.unwrap().spec.restore_from.unwrap();
     assert_eq!(
-        (from.backup.as_deref(), from.time),
+        (from.backup_name.as_deref(), from.target_time),
         (Some("b"), Some(scene.now))
     );
 }
@@ -127,10 +133,12 @@ fn an_asynchronous_leader_stops_before_its_followers() {
 #[test]
 fn a_restore_reads_only_its_namespaces_backups_without_consent() {
     for (consent_for, owner) in [("another", Some("namespace-1")), ("namespace-1", None)] {
-        let mut scene =
-            Scene::new(json!({"members": 1, "restoreFrom": {"store": "vault", "database": "old"}}));
-        scene.stores[0].spec.copies =
-            read(json!([{"from": "default", "to": "default", "toUid": consent_for}]));
+        let mut scene = Scene::new(
+            json!({"members": 1, "restoreFrom": {"storeName": "vault", "databaseName": "old"}}),
+        );
+        scene.stores[0].spec.restore_grants = read(
+            json!([{"fromNamespace": "default", "toNamespace": "default", "toNamespaceUid": consent_for}]),
+        );
         scene.settle();
         assert!(
             matches!(scene.task(), Some(Task::Restore(_, it)) if it.namespace_uid.as_deref() == owner)
@@ -152,7 +160,7 @@ fn backup_slots_are_shared_among_namespaces() {
         (&["a", "a", "b", "c"], 0, false),
         (&["a", "a", "b", "c"], 60, true),
     ] {
-        let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+        let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
         for namespace in running {
             let labels = json!({labels::STORE: "vault", labels::JOB: "backup-1"});
             let metadata = json!({"name": format!("mover.{namespace}.db"), "labels": labels, "creationTimestamp": scene.now});
@@ -199,7 +207,8 @@ fn backups_of_an_earlier_namespace_protect_only_with_consent() {
     );
     scene.settle();
     scene.assert("Protected", "False NoBackupYet");
-    scene.stores[0].spec.copies = read(json!([{"from": "default", "to": "default"}]));
+    scene.stores[0].spec.restore_grants =
+        read(json!([{"fromNamespace": "default", "toNamespace": "default"}]));
     scene.settle();
     scene.assert("Protected", "True");
     scene.pass(24 * 60);
@@ -333,7 +342,7 @@ fn a_gap_fails_the_final_archive_but_a_damaged_backup_with_a_fallback_does_not()
 
 #[test]
 fn a_vanished_backup_is_reported_and_replaced_without_a_log_archive() {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
     scene.settle();
     scene.complete("a", &["a"]);
     scene.presence = Some(json!({"damaged": "missing"}));
@@ -370,7 +379,7 @@ fn the_backup_of_a_stopped_database_is_checked() {
 
 #[test]
 fn a_successful_check_does_not_hide_a_failed_backup() {
-    let mut scene = Scene::new(json!({"members": 1, "backup": {"store": "vault"}}));
+    let mut scene = Scene::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
     scene.settle();
     scene.complete("a", &["a"]);
     scene.pass(24 * 60);

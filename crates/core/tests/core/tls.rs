@@ -164,10 +164,10 @@ fn times_that_cannot_work_are_refused_by_name() {
     let mut world = ready(&json!({}));
     world.edit(json!({"tls": {"duration": "10s"}}));
     assert!(world.refusals()[0].contains("spec.tls.duration: `10s` is no time from 1m to 825d"));
-    world.edit(json!({"tls": {"duration": null, "rotation": {"every": "1h"}}}));
+    world.edit(json!({"tls": {"duration": null, "rotation": {"interval": "1h"}}}));
     assert!(
         world.refusals()[0]
-            .contains("spec.tls.rotation.every: must be longer than rotation.overlap")
+            .contains("spec.tls.rotation.interval: must be longer than rotation.overlap")
     );
 }
 

@@ -57,7 +57,7 @@ fn more_memory_is_given_to_one_member_after_the_other_and_the_leader_last() {
     for shape in SHAPES {
         let mut world = World::ready(
             shape,
-            json!({"members": 3, "resources": {"memory": "512Mi"}}),
+            json!({"members": 3, "resources": {"limits": {"memory": "512Mi"}}}),
         );
         let uids = |world: &World| {
             world
@@ -70,7 +70,7 @@ fn more_memory_is_given_to_one_member_after_the_other_and_the_leader_last() {
         let before = uids(&world);
         let written = world.written.len();
         world.edit(
-            json!({"resources": {"memory": "1Gi"}, "placement": {"nodeSelector": {"a": "b"}}}),
+            json!({"resources": {"limits": {"memory": "1Gi"}}, "placement": {"nodeSelector": {"a": "b"}}}),
         );
         world.settle();
         assert_eq!(memory(&world), [1024; 3], "{shape:?}");
@@ -94,7 +94,7 @@ fn more_memory_is_given_to_one_member_after_the_other_and_the_leader_last() {
 #[test]
 fn a_settled_database_says_so_only_when_every_member_runs_what_is_wanted() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-    world.edit(json!({"resources": {"cpu": "2"}}));
+    world.edit(json!({"resources": {"limits": {"cpu": "2"}}}));
     for _ in 0..200 {
         world.step();
         let is_settled = world.condition("Progressing").contains("Settled");
@@ -116,7 +116,7 @@ fn a_settled_database_says_so_only_when_every_member_runs_what_is_wanted() {
 fn members_of_a_database_that_lost_its_status_go_down_one_by_one() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
-        world.edit(json!({"resources": {"memory": "1Gi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));
         world.settle();
         // Which revision pods are of is known by the lost record only.
         world.database.status = None;
@@ -131,14 +131,14 @@ fn members_of_a_database_that_lost_its_status_go_down_one_by_one() {
 fn a_size_that_no_node_has_costs_one_member_and_reverting_recovers() {
     let mut world = World::ready(
         Shape::Quorum,
-        json!({"members": 3, "resources": {"memory": "512Mi"}}),
+        json!({"members": 3, "resources": {"limits": {"memory": "512Mi"}}}),
     );
     world.unschedulable = ["orders-0", "orders-1", "orders-2"].map(Into::into).into();
-    world.edit(json!({"resources": {"memory": "900Gi"}}));
+    world.edit(json!({"resources": {"limits": {"memory": "900Gi"}}}));
     world.settle_with_obstacles();
     assert_eq!(world.agents.len(), 2, "the others are left alone");
     world.unschedulable.clear();
-    world.edit(json!({"resources": {"memory": "512Mi"}}));
+    world.edit(json!({"resources": {"limits": {"memory": "512Mi"}}}));
     world.settle();
     assert_eq!(memory(&world), [512; 3]);
     assert!(world.condition("Ready").starts_with("True"));
@@ -146,7 +146,7 @@ fn a_size_that_no_node_has_costs_one_member_and_reverting_recovers() {
 
 #[test]
 fn a_revert_replaces_a_pod_whose_engine_runs_beside_a_broken_sidecar() {
-    let spec = json!({"members": 3, "resources": {"memory": "512Mi"}});
+    let spec = json!({"members": 3, "resources": {"limits": {"memory": "512Mi"}}});
     let mut world = World::ready(Shape::Quorum, spec);
     let tolerations = json!([{"key": "pool", "operator": "Exists"}]);
     let run = |world: &mut World| {
@@ -175,11 +175,11 @@ fn pods_that_never_started_are_made_again_when_the_spec_changes() {
     for shape in SHAPES {
         let mut world = World::new(
             shape,
-            json!({"members": 3, "resources": {"memory": "900Gi"}}),
+            json!({"members": 3, "resources": {"limits": {"memory": "900Gi"}}}),
         );
         world.unschedulable = ["orders-0", "orders-1", "orders-2"].map(Into::into).into();
         world.settle_with_obstacles();
-        world.edit(json!({"resources": {"memory": "64Mi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "64Mi"}}}));
         world.settle_with_obstacles();
         assert_eq!(memory(&world), [64; 3], "{shape:?}");
         world.unschedulable.clear();
@@ -191,7 +191,7 @@ fn pods_that_never_started_are_made_again_when_the_spec_changes() {
 #[test]
 fn pods_that_the_api_server_refused_follow_the_spec_too() {
     for shape in SHAPES {
-        let spec = json!({"members": 3, "resources": {"memory": "900Gi"}});
+        let spec = json!({"members": 3, "resources": {"limits": {"memory": "900Gi"}}});
         let mut world = World::new(shape, spec);
         world.unschedulable = ["orders-0", "orders-1", "orders-2"].map(Into::into).into();
         for _ in 0..10 {
@@ -199,7 +199,7 @@ fn pods_that_the_api_server_refused_follow_the_spec_too() {
             world.objects.pods.clear();
         }
         world.unschedulable.clear();
-        world.edit(json!({"resources": {"memory": "64Mi"}}));
+        world.edit(json!({"resources": {"limits": {"memory": "64Mi"}}}));
         world.settle();
         assert_eq!(memory(&world), [64; 3], "{shape:?}");
     }
@@ -414,7 +414,8 @@ fn a_driver_that_says_nothing_for_minutes_is_an_obstacle() {
 #[test]
 fn a_pod_that_kubernetes_would_refuse_costs_nobody_the_one_that_runs() {
     for (shape, members) in [(Shape::Elected, 3), (Shape::Quorum, 1)] {
-        let spec = |memory: &str| json!({"members": members, "resources": {"memory": memory}});
+        let spec =
+            |memory: &str| json!({"members": members, "resources": {"limits": {"memory": memory}}});
         let mut world = World::ready(shape, spec("512Mi"));
         world.refused_pods = Some("Kubernetes refuses its next pod: too large".into());
         world.edit(spec("768Mi"));

@@ -83,7 +83,7 @@ fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
     world.approve_held();
     let backup = |world: &mut World| {
         world.database.status.as_mut().unwrap().backup =
-            Some(from(json!({"lastBackup": world.snapshot().now})));
+            Some(from(json!({"lastBackupTime": world.snapshot().now})));
     };
     backup(&mut world);
     world.wait(61);
@@ -231,10 +231,11 @@ fn a_skipped_version_is_refused_with_the_steps_between() {
 fn a_database_behind_its_class_is_told_the_command() {
     let mut world = ready();
     let version = |name: &str, mark: &str| json!({"version": name, "image": "", mark: true});
-    for (versions, said) in [
-        (json!([version("1", "-")]), "True UpToDate"),
+    for (versions, default, said) in [
+        (json!([version("1", "-")]), None, "True UpToDate"),
         (
-            json!([version("1", "default"), version("2", "-")]),
+            json!([version("1", "-"), version("2", "-")]),
+            Some("1"),
             "True UpToDate",
         ),
         (
@@ -243,14 +244,18 @@ fn a_database_behind_its_class_is_told_the_command() {
                 version("2", "-"),
                 version("3", "deprecated")
             ]),
+            None,
             r#"False NewerVersion: the class's default is newer: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
         ),
         (
             json!([version("1", "deprecated"), version("2", "-")]),
+            None,
             "False Deprecated",
         ),
     ] {
-        world.class = Some(class(&versions));
+        let mut class = class(&versions);
+        class.spec.default_version = default.map(str::to_owned);
+        world.class = Some(class);
         world.step();
         assert!(
             world.condition("UpToDate").starts_with(said),
@@ -320,9 +325,9 @@ fn a_way_back_that_waits_for_its_approval_halts_the_upgrade() {
 fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
     let mut world = ready();
     let window = json!({"schedule": "0 2 * * *", "duration": "1h"});
-    world.edit(json!({"changes": {"backupMaxAge": "1h", "window": window}}));
+    world.edit(json!({"changes": {"backupMaxAge": "1h", "maintenanceWindow": window}}));
     world.database.status.as_mut().unwrap().backup =
-        Some(from(json!({"lastBackup": world.snapshot().now})));
+        Some(from(json!({"lastBackupTime": world.snapshot().now})));
     upgrade(&mut world, "firstMember");
     world.step();
     world.approve_held();

@@ -1,4 +1,4 @@
-//! Whatever is lost, late or stale: limits hold at the sites, a Rollout ends, and a rollback gives back what was.
+//! Whatever is lost, late or stale: limits hold at the sites, a DatabaseRollout ends, and a rollback gives back what was.
 
 use backlot_api::fleet::Address;
 use backlot_core::fleet::rollout::Order;

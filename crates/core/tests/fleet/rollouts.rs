@@ -94,7 +94,7 @@ fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up(
     world.patch(&at(0), &conditions(&["Available", "Degraded"]));
     world.patch(
         &at(1),
-        &json!({"spec": {"changes": {"window": {"schedule": "0 2 * * SUN", "duration": "1h"}}}}),
+        &json!({"spec": {"changes": {"maintenanceWindow": {"schedule": "0 2 * * SUN", "duration": "1h"}}}}),
     );
     world.refusing.push(at(2));
     comes_to(&mut world, "3 are left", 3);
@@ -108,14 +108,14 @@ fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up(
 fn pauses_and_windows_hold() {
     let mut world = World::new(
         6,
-        &json!({"paused": true, "window": {"schedule": "0 2 * * *", "duration": "2h"},
-        "canaries": {"count": 2, "matchLabels": {"tier": "test"}, "pauseAfter": true}}),
+        &json!({"paused": true, "maintenanceWindow": {"schedule": "0 2 * * *", "duration": "2h"},
+        "canaries": {"count": 2, "labelSelector": {"matchLabels": {"tier": "test"}}, "pauseAfter": true}}),
     );
     comes_to(&mut world, "Paused", 0);
     world.order(&Order::Resume);
     comes_to(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
     world.run(160);
-    comes_to(&mut world, "spec.canaries.matchLabels", 0);
+    comes_to(&mut world, "spec.canaries.labelSelector", 0);
     world.patch(&at(5), &json!({"metadata": {"labels": {"tier": "test"}}}));
     comes_to(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(5), Phase::Done);
@@ -155,15 +155,15 @@ fn a_wrong_spec_names_its_field_and_edits_nothing() {
         (json!({"soak": "soon"}), "spec.soak"),
         (json!({"timeout": "-1h"}), "spec.timeout"),
         (
-            json!({"window": {"schedule": "daily", "duration": "1h"}}),
-            "spec.window.schedule",
+            json!({"maintenanceWindow": {"schedule": "daily", "duration": "1h"}}),
+            "spec.maintenanceWindow.schedule",
         ),
         (
-            json!({"selector": {"class": "acne"}}),
+            json!({"selector": {"className": "acne"}}),
             "spec.selector matches no",
         ),
         (
-            json!({"selector": {"below": "1.9"}}),
+            json!({"selector": {"versionBelow": "1.9"}}),
             "spec.selector matches no",
         ),
         (
@@ -197,7 +197,7 @@ fn harm_is_not_forgotten_by_a_retry_a_site_that_goes_away_or_a_lost_status() {
     world.rollout.status = None;
     for order in [Order::Resume, Order::Retry, Order::Rollback] {
         world.order(&order);
-        comes_to(&mut world, "an earlier Rollout of this name", 2);
+        comes_to(&mut world, "an earlier DatabaseRollout of this name", 2);
     }
 
     let mut world = second_is_ill();
@@ -259,7 +259,10 @@ fn an_obstacle_halts_when_it_has_stood_for_a_while() {
 
 #[test]
 fn below_is_judged_when_the_version_is_known() {
-    let mut world = World::new(2, &json!({"selector": {"below": "2"}, "paused": true}));
+    let mut world = World::new(
+        2,
+        &json!({"selector": {"versionBelow": "2"}, "paused": true}),
+    );
     world.patch(&at(0), &json!({"status": {"version": null}}));
     world.run(1);
     world.patch(&at(0), &json!({"status": {"version": "1.9"}}));
@@ -280,7 +283,10 @@ fn too_many_databases_can_be_skipped() {
 
 #[test]
 fn canaries_that_refuse_halt_it_and_a_mistyped_skip_is_not_taken() {
-    let mut world = World::new(3, &json!({"canaries": {"matchLabels": {"tier": "test"}}}));
+    let mut world = World::new(
+        3,
+        &json!({"canaries": {"labelSelector": {"matchLabels": {"tier": "test"}}}}),
+    );
     world.patch(&at(1), &json!({"metadata": {"labels": {"tier": "test"}}}));
     world.refusing.push(at(1));
     comes_to(
@@ -308,4 +314,35 @@ fn an_outline_is_not_taken_for_a_spec_without_settings() {
     world.decide();
     assert!(world.status().summary.starts_with("Blocked"));
     comes_to(&mut world, "RolledOut: 2 done", 2);
+}
+
+#[test]
+fn match_expressions_select_databases_and_canaries() {
+    let not_gold = json!({"key": "tier", "operator": "NotIn", "values": ["gold"]});
+    let has_tier = json!({"key": "tier", "operator": "Exists"});
+    let spec = json!({
+        "selector": {"labelSelector": {"matchExpressions": [not_gold]}},
+        "canaries": {"labelSelector": {"matchExpressions": [has_tier]}, "pauseAfter": true},
+    });
+    let mut world = World::new(4, &spec);
+    world.patch(&at(0), &json!({"metadata": {"labels": {"tier": "gold"}}}));
+    world.patch(&at(3), &json!({"metadata": {"labels": {"tier": "test"}}}));
+    comes_to(&mut world, "CanariesDone", 1);
+    assert_eq!(world.phase(3), Phase::Done);
+    world.order(&Order::Promote);
+    comes_to(&mut world, "RolledOut", 3);
+}
+
+#[test]
+fn only_a_new_request_id_retries() {
+    let mut world = World::new(1, &json!({"retryRequestId": "first"}));
+    world.refusing.push(at(0));
+    comes_to(&mut world, "Refused", 0);
+    world.refusing.clear();
+    for request_id in [None, Some("first".to_owned())] {
+        world.rollout.spec.retry_request_id = request_id;
+        comes_to(&mut world, "Refused", 0);
+    }
+    world.order(&Order::Retry);
+    comes_to(&mut world, "RolledOut", 1);
 }

@@ -22,7 +22,7 @@ fn ready_is_said_only_of_a_spec_that_is_in_force() {
         (json!({"status": null}), Health::Unknown),
         (json!({"spec": {"paused": true}}), Health::Paused),
         (
-            json!({"status": {"plan": {"hash": "", "changes": []}}}),
+            json!({"status": {"pendingPlan": {"hash": "", "changes": []}}}),
             Health::Waiting,
         ),
         (json!({"status": {"specRefused": true}}), Health::Refused),
@@ -68,7 +68,7 @@ fn versions_go_by_their_numbers_and_a_trial_gets_old() {
     let mut database = database(0);
     merge(
         &mut database,
-        &json!({"status": {"backup": {"lastVerifiedRestore": day("2026-01-01")}}}),
+        &json!({"status": {"backup": {"lastVerificationTime": day("2026-01-01")}}}),
     );
     let holds = |filter: Filter, date| filter.matches(&summary::of("east", &database), day(date));
     let is_below = |version: &str| holds(Filter::Below(version.parse().unwrap()), "2026-01-01");

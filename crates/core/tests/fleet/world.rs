@@ -1,11 +1,11 @@
-//! Sites with Databases, operators that do at once what specs say, and a hub with one Rollout.
+//! Sites with Databases, operators that do at once what specs say, and a hub with one DatabaseRollout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backlot_api::fleet::Address;
-use backlot_api::rollout::{Phase, RolloutStatus, Target};
-use backlot_api::{Database, Rollout};
+use backlot_api::rollout::{DatabaseRolloutStatus, Phase, Target};
+use backlot_api::{Database, DatabaseRollout};
 use backlot_core::fleet::rollout::{DryRun, Edit, Fleet, Order, Values, is_over, step};
 use backlot_core::fleet::summary;
 use jiff::SignedDuration;
@@ -14,7 +14,7 @@ use serde_json::{Value, from_value, json};
 pub struct World {
     pub databases: BTreeMap<Address, Database>,
     pub fleet: Fleet,
-    pub rollout: Rollout,
+    pub rollout: DatabaseRollout,
     /// Whose dry runs are refused.
     pub refusing: Vec<Address>,
 }
@@ -32,11 +32,11 @@ pub fn conditions(kinds: &[&str]) -> Value {
 }
 
 pub fn database(number: usize) -> Database {
-    let member = json!({"name": "m", "ordinal": 0, "state": "joined", "zone": format!("zone-{}", number / 2 % 2)});
+    let member = json!({"name": "m", "ordinal": 0, "state": "Joined", "zone": format!("zone-{}", number / 2 % 2)});
     let mut database = from_value(json!({
         "metadata": {"name": at(number).name, "namespace": at(number).namespace, "uid": format!("{number:04}"), "generation": 1},
-        "spec": {"class": "acme", "config": if number.is_multiple_of(2) { json!({"cache": 1}) } else { json!({}) }},
-        "status": {"observedGeneration": 1, "version": "1.9", "classVersion": "old", "groups": [{"founded": true, "members": [member]}]},
+        "spec": {"className": "acme", "config": if number.is_multiple_of(2) { json!({"cache": 1}) } else { json!({}) }},
+        "status": {"observedGeneration": 1, "version": "1.9", "classVersion": "old", "groups": [{"bootstrapped": true, "members": [member]}]},
     })).unwrap();
     merge(&mut database, &conditions(&["Ready", "Available"]));
     database
@@ -52,8 +52,8 @@ pub fn at(number: usize) -> Address {
 
 impl World {
     pub fn new(count: usize, spec: &Value) -> Self {
-        let usual = json!({"selector": {"class": "acme"}, "change": {"version": "new", "config": {"cache": "2"}}, "soak": "1m"});
-        let mut rollout = Rollout::new("patch", from_value(usual).unwrap());
+        let usual = json!({"selector": {"className": "acme"}, "change": {"version": "new", "config": {"cache": "2"}}, "soak": "1m"});
+        let mut rollout = DatabaseRollout::new("patch", from_value(usual).unwrap());
         merge(&mut rollout.spec, spec);
         let now = "2026-01-05T00:00:00Z".parse().unwrap();
         let sites = ["east", "west"].map(|it| (it.to_owned(), Some(now))).into();
@@ -162,7 +162,7 @@ impl World {
         merge(&mut self.rollout, &patch);
     }
 
-    pub fn status(&self) -> RolloutStatus {
+    pub fn status(&self) -> DatabaseRolloutStatus {
         self.rollout.status.clone().unwrap_or_default()
     }
 

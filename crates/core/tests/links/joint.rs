@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::world::{World, grant};
-use crate::{EAST, delete_half, settles};
+use crate::{EAST, promote, settles};
 
 const BOTH: [bool; 2] = [true; 2];
 
@@ -67,7 +67,7 @@ fn no_guest_starts_before_all_have_set_their_data_aside() {
     }
     before.operate(1, world.sites[1].half.clone());
     // Not even then.
-    delete_half(&mut before, 1);
+    promote(&mut before, 1);
     for (member, expected) in [LinkRole::Seeding, LinkRole::Unlinked]
         .into_iter()
         .enumerate()
@@ -88,7 +88,7 @@ fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
     world.sites[0].is_away = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
     settles(&mut world, "LinkDeleted", EAST);
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     settles(&mut world, "LinkDeleted", BOTH);
     let record = serde_json::json!(world.sites[1].end.record);
     assert_eq!(record["guestOf"], record["view"]["link"]["id"]);
@@ -96,7 +96,7 @@ fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
     for side in 0..2 {
         let mut world = joined(Family::Stretch);
         assert_eq!(world.reason("SplitBrainRisk"), "MultipleWriters");
-        delete_half(&mut world, side);
+        promote(&mut world, side);
         settles(&mut world, "Released", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
         world.sites[side].is_away = true;
@@ -115,7 +115,7 @@ fn a_lying_hub_seeds_neither_the_source_nor_a_guest_again() {
     ] {
         for site in &mut world.sites {
             let spec = &mut site.half.as_mut().unwrap().spec;
-            (spec.family, spec.decision.writer, spec.decision.phase) =
+            (spec.topology, spec.decision.writer, spec.decision.phase) =
                 (Family::Mirror, writer, phase);
             spec.decision.epoch += 1;
         }
@@ -133,7 +133,7 @@ fn a_guest_is_released_without_a_member_that_never_caught_up() {
     world.flows = false;
     settles(&mut world, "Stalled", BOTH);
     world.sites[1].end.members[1].report = None;
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     world.operate(1, world.sites[1].half.clone());
     assert_eq!(role(&world), Some(LinkRole::Unlinked));
 }
@@ -184,12 +184,12 @@ fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
         let mut world = joined(family);
         world.sites[away].is_away = true;
         let half = world.sites[1].half.as_mut().unwrap();
-        half.status.as_mut().unwrap().flow = Some(flow);
+        half.status.as_mut().unwrap().replication_state = Some(flow);
         world.round();
         assert_eq!(world.reason("Ready"), "SiteUnreachable");
         let summary = world.link.status.unwrap().summary;
         assert_eq!(
-            summary.contains("delete the LinkHalf"),
+            summary.contains("delete the LocalDatabaseLink"),
             is_advised,
             "{summary}"
         );
@@ -215,7 +215,7 @@ fn a_hub_takes_up_a_forgotten_join_only_with_its_own_source() {
 fn a_decision_that_is_dated_ahead_does_not_keep_the_hub_busy() {
     let mut world = joined(Family::Peer);
     let decision = &mut world.link.status.as_mut().unwrap().decision;
-    decision.as_mut().unwrap().since = Time(world.now);
+    decision.as_mut().unwrap().start_time = Time(world.now);
     let pause = |now| step(&world.link, &[Observed::Absent, Observed::Absent], now).pause;
     assert!(pause(world.now).as_millis() < 100);
     assert!(pause(world.now - SignedDuration::from_hours(1)).as_secs() >= 1);

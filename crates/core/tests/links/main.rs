@@ -6,6 +6,7 @@
 mod joint;
 mod orders;
 mod people;
+mod safeguards;
 mod world;
 
 use backlot_api::link::{Family, LinkRole, Phase, Side};
@@ -26,7 +27,17 @@ fn settles(world: &mut World, reason: &str, writable: [bool; 2]) {
     );
 }
 
-fn delete_half(world: &mut World, side: usize) {
+fn promote(world: &mut World, side: usize) {
+    confirm_promotion(world, side);
+    delete_local_link(world, side);
+}
+
+fn confirm_promotion(world: &mut World, side: usize) {
+    let site = &mut world.sites[side];
+    site.end.promoted_link_uid = site.half.as_ref().map(|it| it.spec.link_uid.clone());
+}
+
+fn delete_local_link(world: &mut World, side: usize) {
     world.wait(1);
     world.sites[side]
         .half
@@ -46,7 +57,7 @@ fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
         }),
         ("NotEmpty", "use a new Database", |it| assert!(it.write(1))),
         ("Unsupported", "Mirror it", |it| {
-            it.link.spec.family = Family::Stretch;
+            it.link.spec.topology = Family::Stretch;
         }),
         ("Unsupported", "spec.include", |it| {
             it.link.spec.include = vec!["a".into()];
@@ -54,7 +65,7 @@ fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
         ("Incompatible", "other by log", |it| {
             it.sites[1].end.engine = "other".into();
         }),
-        ("WorkerMissing", "components.w.members", |it| {
+        ("WorkerMissing", "components[w].members", |it| {
             it.sites[1].end.links.mirror.as_mut().unwrap().worker = Some("w".into());
         }),
     ];
@@ -116,23 +127,23 @@ fn a_mirror_that_lags_is_not_promoted_and_a_switchover_that_hangs_is_given_up() 
 }
 
 #[test]
-fn a_forced_switchover_tells_of_two_writers_and_its_consent_counts_once() {
+fn a_forced_switchover_tells_of_two_writers_and_its_confirmation_counts_once() {
     let mut world = World::linked();
     world.sites[0].is_away = true;
     world.ask_for(Side::Target);
     settles(&mut world, "SiteUnreachable", EAST);
-    world.link.spec.force = world.consent();
+    world.link.spec.force_failover = world.confirmation();
     settles(&mut world, "NeedsReseed", [true; 2]);
     assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
     assert!(world.write(0));
     world.sites[0].is_away = false;
-    world.link.spec.reseed = world.link.spec.force.clone();
+    world.link.spec.reseed = world.link.spec.force_failover.clone();
     settles(&mut world, "NeedsReseed", WEST);
     assert_eq!(
         (&*world.reason("SplitBrainRisk"), world.sites[0].data.len()),
         ("SingleWriter", 2)
     );
-    world.link.spec.reseed = world.consent();
+    world.link.spec.reseed = world.confirmation();
     settles(&mut world, "Replicating", WEST);
     world.sites[1].is_away = true;
     world.ask_for(Side::Source);
@@ -152,7 +163,7 @@ fn a_target_without_a_whole_copy_or_one_that_was_made_anew_is_never_promoted() {
     ] {
         world.settle();
         world.ask_for(Side::Target);
-        world.link.spec.force = world.consent();
+        world.link.spec.force_failover = world.confirmation();
         settles(&mut world, reason, writable);
     }
 }
@@ -193,7 +204,7 @@ fn a_link_ends_with_the_peer_gone_and_only_a_person_releases_the_mirror() {
     world.sites[1].is_away = false;
     settles(&mut world, "LinkDeleted", EAST);
     assert!(world.round());
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     settles(&mut world, "LinkDeleted", [true; 2]);
 }
 
@@ -202,7 +213,7 @@ fn a_lost_record_releases_nobody() {
     let mut world = World::linked();
     world.sites[1].end.record = None;
     settles(&mut world, "Replaced", EAST);
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     settles(&mut world, "Released", [true; 2]);
     assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::link::{Family, LinkHalf, Phase, Side};
+use backlot_api::link::{Family, LocalDatabaseLink, Phase, Side};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -18,7 +18,7 @@ struct Run {
     world: World,
     /// For stale reads and restores.
     past: Vec<World>,
-    under_way: Vec<LinkHalf>,
+    under_way: Vec<LocalDatabaseLink>,
     /// The last write that was taken.
     acknowledged: u64,
     /// Whether a person has accepted two writers, and loss.
@@ -43,7 +43,7 @@ impl Run {
     }
 
     fn is_mirror(&self) -> bool {
-        self.world.link.spec.family == Family::Mirror
+        self.world.link.spec.topology == Family::Mirror
     }
 
     fn delete_link(&mut self) {
@@ -127,7 +127,7 @@ impl Run {
             (4, _) => self.world.wait(70),
             (5, _) => self.world.sites[side].is_away = true,
             (6, _) => self.world.sites[side].grant = None,
-            (7, _) => self.world.link.spec.reseed = self.world.consent(),
+            (7, _) => self.world.link.spec.reseed = self.world.confirmation(),
             (8 | 9, 1) => {
                 // One from before the link has not its keys: see `a_lost_record_releases_nobody`.
                 let (old, site) = (&self.earlier().sites[side], &mut self.world.sites[side]);
@@ -136,7 +136,7 @@ impl Run {
                 }
             }
             (8, 2) => self.world.link = self.earlier().link,
-            (8..11, 3) => self.world.link.spec.force = self.world.consent(),
+            (8..11, 3) => self.world.link.spec.force_failover = self.world.confirmation(),
             _ => self.mend(side),
         }
     }
@@ -149,7 +149,7 @@ impl Run {
     fn calm(&mut self) {
         (0..2).for_each(|side| self.mend(side));
         let world = &mut self.world;
-        (world.link.spec.force, world.link.spec.reseed) = (None, None);
+        (world.link.spec.force_failover, world.link.spec.reseed) = (None, None);
         world.settle();
         world.wait(70);
         if world.settle() == "HubOutdated" {
@@ -160,13 +160,13 @@ impl Run {
                 .filter_map(|it| it.half.as_ref())
                 .max_by_key(|it| it.spec.decision.epoch);
             world.ask_for(newest.unwrap().spec.decision.writer);
-            // The consent goes by the epoch of whoever is asked for.
+            // The confirmation goes by the epoch of whoever is asked for.
             world.settle();
-            world.link.spec.force = world.consent();
+            world.link.spec.force_failover = world.confirmation();
             world.settle();
         }
         if !world.sites[1].was_seeded() {
-            world.link.spec.reseed = world.consent();
+            world.link.spec.reseed = world.confirmation();
             world.ask_for(Side::Source);
             world.settle();
         }
@@ -181,7 +181,7 @@ impl Run {
         );
         world.ask_for(writer);
         if world.settle() == "NeedsReseed" {
-            world.link.spec.reseed = world.consent();
+            world.link.spec.reseed = world.confirmation();
         }
         assert_eq!(world.settle(), "Replicating", "seed {}", self.seed);
         assert_eq!(
@@ -194,7 +194,7 @@ impl Run {
 }
 
 #[test]
-fn no_order_leaves_both_writable_without_consent_or_none_for_ever() {
+fn no_order_leaves_both_writable_without_confirmation_or_none_for_ever() {
     let mut steps = BTreeMap::<String, u64>::new();
     for seed in 0..seeds() {
         let mut run = Run::new(seed, World::new());
@@ -249,7 +249,7 @@ fn no_deletion_of_a_link_makes_two_writers_or_loses_a_write() {
         if let Some(half) = lost {
             run.world.sites[half.spec.side.index()]
                 .half
-                .get_or_insert(LinkHalf {
+                .get_or_insert(LocalDatabaseLink {
                     status: None,
                     ..half
                 });
@@ -285,7 +285,10 @@ fn where_both_write_no_order_stops_the_source_or_discards_a_record() {
             assert!(run.world.sites[0].is_writable(), "seed {seed}");
         }
         (0..2).for_each(|side| run.mend(side));
-        (run.world.link.spec.force, run.world.link.spec.reseed) = (None, None);
+        (
+            run.world.link.spec.force_failover,
+            run.world.link.spec.reseed,
+        ) = (None, None);
         let (reason, is_guest) = (run.world.settle(), run.world.sites[1].was_seeded());
         let [source, target] = &run.world.sites;
         let expected = if is_guest || family == Family::Peer {

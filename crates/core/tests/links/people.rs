@@ -4,13 +4,13 @@ use backlot_api::link::{Phase, Side};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::world::{Site, World};
-use crate::{EAST, WEST, delete_half, settles};
+use crate::{EAST, WEST, promote, settles};
 
-fn without_hub(world: &mut World) {
+pub fn without_hub(world: &mut World) {
     (0..6).for_each(|_| world.round_without_hub());
 }
 
-fn switching() -> World {
+pub fn switching() -> World {
     let mut world = World::linked();
     world.ask_for(Side::Target);
     world.round();
@@ -22,7 +22,7 @@ fn switching() -> World {
 #[test]
 fn a_hub_that_returns_amid_a_switchover_adds_no_writer_to_the_one_that_a_person_released() {
     let mut world = switching();
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     world.wait(600);
     without_hub(&mut world);
     settles(&mut world, "Released", WEST);
@@ -34,16 +34,16 @@ fn a_hub_that_returns_amid_a_switchover_adds_no_writer_to_the_one_that_a_person_
     without_hub(&mut world);
     world.decide(&world.sites.each_ref().map(Site::observed));
     assert_eq!(world.phase(), Some(Phase::Mirroring));
-    delete_half(&mut world, 0);
+    promote(&mut world, 0);
     without_hub(&mut world);
     world.settle();
     assert_eq!(world.writable(), EAST);
 }
 
 #[test]
-fn a_consent_does_not_lie_in_wait() {
+fn a_confirmation_does_not_lie_in_wait() {
     let mut world = World::linked();
-    world.link.spec.force = world.consent();
+    world.link.spec.force_failover = world.confirmation();
     settles(&mut world, "ForceRefused", EAST);
     world.wait(61);
     world.ask_for(Side::Target);
@@ -51,27 +51,27 @@ fn a_consent_does_not_lie_in_wait() {
 }
 
 #[test]
-fn a_restored_hub_does_not_spend_a_consent_again() {
+fn a_restored_hub_does_not_spend_a_confirmation_again() {
     let mut world = World::linked();
     let backup = world.link.status.clone();
     world.ask_for(Side::Target);
-    world.link.spec.force = world.consent();
+    world.link.spec.force_failover = world.confirmation();
     world.settle();
-    world.link.spec.reseed = world.consent();
+    world.link.spec.reseed = world.confirmation();
     world.settle();
     world.link.status = backup;
     settles(&mut world, "Replicating", WEST);
 }
 
 #[test]
-fn deleting_the_half_releases_members_that_are_not_heard_whatever_became_of_the_record() {
+fn a_promotion_releases_members_that_are_not_heard_whatever_became_of_the_record() {
     let mut world = World::linked();
     let backup = world.sites[1].clone();
     for record in [None, backup.end.record] {
         let site = &mut world.sites[1];
         (site.half, site.end.record) = (backup.half.clone(), record);
         site.end.members.iter_mut().for_each(|it| it.report = None);
-        delete_half(&mut world, 1);
+        promote(&mut world, 1);
         without_hub(&mut world);
         let site = &world.sites[1];
         assert!(site.half.is_none() && site.is_writable());
@@ -84,7 +84,7 @@ fn nobody_is_released_while_a_seed_may_still_end() {
     let mut world = World::new();
     world.flows = false;
     settles(&mut world, "Seeding", EAST);
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     (0..3).for_each(|_| world.operate(1, world.sites[1].half.clone()));
     world.tell(1, 1);
     assert_eq!(world.writable(), EAST);
@@ -100,7 +100,7 @@ fn a_switchover_waits_for_the_archive_and_a_mere_copy_is_not_forced() {
     settles(&mut world, "LogArchiveLagging", EAST);
     world.sites[1].grant.as_mut().unwrap().send = false;
     world.settle();
-    world.link.spec.force = world.consent();
+    world.link.spec.force_failover = world.confirmation();
     settles(&mut world, "ForceRefused", EAST);
 }
 
@@ -109,7 +109,7 @@ fn an_absurd_epoch_keeps_nobody_from_taking_over() {
     let mut world = World::linked();
     world.sites[0].half.as_mut().unwrap().spec.decision.epoch = i64::MAX.unsigned_abs();
     world.ask_for(Side::Target);
-    world.link.spec.force = world.consent();
+    world.link.spec.force_failover = world.confirmation();
     settles(&mut world, "NeedsReseed", [true; 2]);
     assert_eq!(world.link.status.unwrap().decision.unwrap().epoch, 13);
 }
@@ -156,7 +156,7 @@ fn loss_is_offered_only_when_the_writer_is_in_trouble() {
             .link
             .status
             .iter()
-            .any(|it| it.summary.contains("spec.force"))
+            .any(|it| it.summary.contains("spec.forceFailover"))
     };
     let mut world = switching();
     for _ in 0..12 {
@@ -194,7 +194,7 @@ fn loss_is_not_offered_while_the_writer_serves_without_one_member() {
                 .as_ref()
                 .unwrap()
                 .summary
-                .contains("spec.force"),
+                .contains("spec.forceFailover"),
             !is_available
         );
     }
@@ -209,7 +209,7 @@ fn a_half_that_is_missing_when_the_link_ends_makes_no_writer() {
     world.sites[1].half = half;
     settles(&mut world, "LinkDeleted", [false; 2]);
     assert!(world.round());
-    delete_half(&mut world, 0);
+    promote(&mut world, 0);
     settles(&mut world, "LinkDeleted", EAST);
 }
 
@@ -219,7 +219,7 @@ fn the_end_of_a_link_adds_no_writer_to_one_that_was_released_before_the_new_one_
     world.round();
     without_hub(&mut world);
     world.decide(&world.sites.each_ref().map(Site::observed));
-    delete_half(&mut world, 0);
+    promote(&mut world, 0);
     without_hub(&mut world);
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
     settles(&mut world, "LinkDeleted", EAST);
@@ -242,7 +242,7 @@ fn a_record_that_cannot_be_read_is_not_taken_for_none() {
 #[test]
 fn a_switchover_that_is_withdrawn_adds_no_writer_to_the_one_that_was_released() {
     let mut world = switching();
-    delete_half(&mut world, 1);
+    promote(&mut world, 1);
     without_hub(&mut world);
     world.ask_for(Side::Source);
     world.settle();

@@ -1,7 +1,8 @@
 //! A hub and two sites around the real decisions. Every read, write and message is an event of its own.
 
 use backlot_api::link::{
-    DatabaseLink, Family, Flow, LinkGrantSpec, LinkHalf, LinkRole, Phase, Side,
+    DataLossConfirmation, DatabaseLink, Family, Flow, LinkGrantSpec, LinkRole, LocalDatabaseLink,
+    Phase, Side,
 };
 use backlot_core::link::hub;
 use backlot_core::link::site::{self, End, Facts, Member, Step};
@@ -15,7 +16,7 @@ pub const MEMBERS: usize = 2;
 
 #[derive(Clone)]
 pub struct Site {
-    pub half: Option<LinkHalf>,
+    pub half: Option<LocalDatabaseLink>,
     pub grant: Option<LinkGrantSpec>,
     /// With the record, and what the operator has heard last of each member.
     pub end: End,
@@ -40,7 +41,7 @@ fn address(side: usize) -> Value {
 }
 
 pub fn grant(side: usize) -> LinkGrantSpec {
-    from_value(json!({"peer": address(1 - side), "send": true, "receive": true, "door": {"type": "ClusterIP"}})).unwrap()
+    from_value(json!({"databaseName": "orders", "peer": address(1 - side), "send": true, "receive": true, "endpoint": {"type": "ClusterIP"}})).unwrap()
 }
 
 fn token(data: &[u64]) -> String {
@@ -88,7 +89,7 @@ impl Site {
         self.seeded.iter().any(Option::is_some)
     }
 
-    pub fn observed(&self) -> Observed<LinkHalf> {
+    pub fn observed(&self) -> Observed<LocalDatabaseLink> {
         match &self.half {
             _ if self.is_away => Observed::Unknown("its site is not connected".to_owned()),
             half => half.clone().map_or(Observed::Absent, Observed::Known),
@@ -118,7 +119,7 @@ impl World {
     /// Of a type that has this family.
     pub fn of(family: Family) -> Self {
         let mut world = Self::new();
-        world.link.spec.family = family;
+        world.link.spec.topology = family;
         for site in &mut world.sites {
             let links = json!({format!("{family:?}").to_lowercase(): site.end.links.mirror});
             site.end.links = from_value(links).unwrap();
@@ -153,8 +154,9 @@ impl World {
         self.link.metadata.generation = self.number().try_into().ok();
     }
 
-    pub fn consent(&self) -> Option<String> {
-        Some(self.link.status.as_ref()?.consent.clone())
+    pub fn confirmation(&self) -> Option<DataLossConfirmation> {
+        let token = &self.link.status.as_ref()?.confirmation_token;
+        Some(DataLossConfirmation::accept(token))
     }
 
     pub fn phase(&self) -> Option<Phase> {
@@ -174,14 +176,14 @@ impl World {
     }
 
     /// The hub decides on what it has read, and stores that.
-    pub fn decide(&mut self, read: &[Observed<LinkHalf>; 2]) -> hub::Step {
+    pub fn decide(&mut self, read: &[Observed<LocalDatabaseLink>; 2]) -> hub::Step {
         let step = hub::step(&self.link, read, self.now);
         self.link.status = Some(step.status.clone());
         step
     }
 
     /// A write arrives at a site's API server.
-    pub fn store(&mut self, mut half: LinkHalf) {
+    pub fn store(&mut self, mut half: LocalDatabaseLink) {
         let version = Some(self.number().to_string());
         let present = &mut self.sites[half.spec.side.index()].half;
         if present
@@ -195,7 +197,7 @@ impl World {
     }
 
     /// A site's operator makes one write, by the half in its cache.
-    pub fn operate(&mut self, side: usize, half: Option<LinkHalf>) {
+    pub fn operate(&mut self, side: usize, half: Option<LocalDatabaseLink>) {
         let Some(half) = half else { return };
         let mut random = [7; 32];
         random[8..16].copy_from_slice(&self.number().to_le_bytes());
@@ -208,7 +210,7 @@ impl World {
             random,
         }) {
             Step::Store(record) => site.end.record = Some(*record),
-            Step::Tell(status) => self.store(LinkHalf {
+            Step::Tell(status) => self.store(LocalDatabaseLink {
                 status: Some(*status),
                 ..half
             }),

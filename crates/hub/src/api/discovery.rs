@@ -4,12 +4,17 @@ use axum::routing::get;
 use axum::{Json, Router};
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage, GROUP};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinitionSpec as Definition;
-use kube::{CustomResourceExt as _, Resource as _};
+use kube::Resource as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let kinds = [FleetDatabase::crd(), FleetSite::crd(), FleetUsage::crd()].map(|it| it.spec);
+    let kinds = [
+        backlot_api::definition::<FleetDatabase>(),
+        backlot_api::definition::<FleetSite>(),
+        backlot_api::definition::<FleetUsage>(),
+    ]
+    .map(|it| it.spec);
     let own = FleetSite::api_version(&());
     let version = json!({"groupVersion": own, "version": FleetSite::version(&())});
     let group = json!({"apiVersion": "v1", "kind": "APIGroup", "name": GROUP, "versions": [version], "preferredVersion": version});

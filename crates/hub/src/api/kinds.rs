@@ -28,8 +28,8 @@ pub(super) trait Served: Selectable + CustomResourceExt {
 impl Selectable for FleetDatabase {
     const FIELDS: &[Field<Self>] = &[
         ("spec.site", |it| it.spec.site.clone()),
-        ("spec.database", |it| it.spec.database.clone()),
-        ("spec.class", |it| it.spec.class.clone()),
+        ("spec.databaseName", |it| it.spec.database_name.clone()),
+        ("spec.className", |it| it.spec.class_name.clone()),
         ("status.health", |it| it.state().health.to_string()),
     ];
 }

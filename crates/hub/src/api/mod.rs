@@ -34,7 +34,7 @@ pub fn app(hub: &Arc<Hub>) -> Router {
     let read_only = async || {
         Failure::new(
             StatusCode::METHOD_NOT_ALLOWED,
-            "the view is read-only: edit the Database at its site, or create a Rollout",
+            "the view is read-only: edit the Database at its site, or create a DatabaseRollout",
         )
     };
     discovery::routes()

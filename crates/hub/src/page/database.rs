@@ -8,8 +8,8 @@ use axum::response::Redirect;
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::fleet::{Address, FleetDatabase};
-use backlot_api::{Backup, Database, DatabaseStatus, labels};
-use backlot_core::fleet::columns::{age, or_dash};
+use backlot_api::{Database, DatabaseBackup, DatabaseStatus, labels};
+use backlot_core::fleet::columns::{age, member_ratio, or_dash};
 use backlot_core::fleet::summary;
 use backlot_core::quantity::{about, show_bytes};
 use backlot_kubeio::cache::Key;
@@ -85,7 +85,7 @@ pub(super) async fn approve(
         .get(&at.name)
         .await?
         .status
-        .and_then(|it| it.plan)
+        .and_then(|it| it.pending_plan)
         .is_none_or(|it| it.hash != hash)
     {
         return Err(Failure::new(
@@ -110,16 +110,19 @@ fn facts(entry: &FleetDatabase) -> Markup {
         })
     };
     let facts = [
-        ("Class", entry.spec.class.clone()),
+        ("Class", entry.spec.class_name.clone()),
         ("Version", or_dash(state.version.as_ref())),
-        ("Members ready", or_dash(state.ready_members.as_ref())),
+        (
+            "Members ready",
+            member_ratio(state.ready_members, state.desired_members),
+        ),
         ("Memory", about(state.footprint.memory_bytes)),
         ("Storage", about(state.footprint.storage_bytes)),
         ("Link", or_dash(state.link.as_ref())),
-        ("Last backup", ago(state.last_backup.as_ref())),
+        ("Last backup", ago(state.last_backup_time.as_ref())),
         (
             "Verified restore",
-            ago(state.last_verified_restore.as_ref()),
+            ago(state.last_verification_time.as_ref()),
         ),
     ];
     let health = state.health.to_string();
@@ -137,7 +140,7 @@ fn waits(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup {
     html! {
         h2 { "Waits for" }
         p { (work.map_or("Nothing.", |it| &it.message)) }
-        @if let Some(plan) = &status.plan {
+        @if let Some(plan) = &status.pending_plan {
             form.plan method="post" action={ (path(at)) "/approve" } {
                 ul { @for it in &plan.changes { li { (it) } } }
                 p { "Point of no return: " (plan.point_of_no_return.as_deref().unwrap_or("none")) "." }
@@ -202,13 +205,13 @@ fn conditions(entry: &FleetDatabase) -> Markup {
 }
 
 async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
-    let all = Api::<Item<Backup>>::namespaced(client.clone(), &at.namespace)
+    let all = Api::<Item<DatabaseBackup>>::namespaced(client.clone(), &at.namespace)
         .list(&ListParams::default())
         .await?;
     let mut own: Vec<_> = all
         .into_iter()
         .filter_map(|it| it.0.ok())
-        .filter(|it| it.spec.database == at.name)
+        .filter(|it| it.spec.database_name == at.name)
         .collect();
     own.sort_by_key(|it| Reverse(it.creation_timestamp()));
     let rows = own.iter().take(NEWEST).map(|backup| {

@@ -5,6 +5,7 @@
 use axum::Form;
 use axum::extract::{Path, Query};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use backlot_api::database::Resources;
 use backlot_api::fleet::Address;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::image_name_of;
@@ -18,13 +19,15 @@ use http::StatusCode;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use maud::{Markup, html};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::database::WRITER;
 use super::fields::{Field, FormValues, Kind, fieldset, plain};
 use super::layout::{Page, alerts, named_table, path, table};
 use super::session::Person;
 use crate::failure::Failure;
+
+const MEMORY_LIMIT: &str = "/spec/resources/limits/memory";
 
 /// Asks where a new Database is to be, then offers that site's classes.
 pub(super) async fn choose(person: Person, Query(typed): Query<FormValues>) -> Page {
@@ -171,7 +174,7 @@ impl Editor {
             let present = Api::<Database>::namespaced(client.clone(), &at.namespace)
                 .get(&at.name)
                 .await?;
-            (present.spec.class.clone(), Some(Box::new(present)))
+            (present.spec.class_name.clone(), Some(Box::new(present)))
         };
         let (class, manifest) =
             class_with_manifest(&client, &class_name, present.as_deref()).await?;
@@ -204,10 +207,12 @@ impl Editor {
     }
 
     fn shown(&self) -> FormValues {
-        FormValues::of(
-            self.sizes.iter().chain(&self.settings),
-            &json!(self.present),
-        )
+        let mut present = self.present.clone();
+        if let Some(database) = &mut present {
+            let Resources { requests, limits } = &mut database.spec.resources;
+            limits.memory = limits.memory.take().or(requests.memory.take());
+        }
+        FormValues::of(self.sizes.iter().chain(&self.settings), &json!(present))
     }
 
     async fn write(&self, typed: &FormValues, how: Write) -> Result<Database, Failure> {
@@ -216,6 +221,7 @@ impl Editor {
         let mut object = typed.patch(self.sizes.iter().chain(&self.settings), &self.shown())?;
         object["metadata"] = json!({"name": self.at.name, "annotations": {labels::EDITED_BY: self.person.access.name()}});
         if let Some(present) = &self.present {
+            sync_memory_request(&mut object, &present.spec.resources);
             object["metadata"]["resourceVersion"] = json!(present.resource_version());
             let how = PatchParams {
                 dry_run,
@@ -225,7 +231,7 @@ impl Editor {
                 .patch(&self.at.name, &how, &Patch::Merge(object))
                 .await?);
         }
-        object["spec"]["class"] = json!(self.class);
+        object["spec"]["className"] = json!(self.class);
         let new = serde_json::from_value(object)
             .map_err(|error| Failure::bad_request(error.to_string()))?;
         Ok(api
@@ -292,6 +298,20 @@ async fn class_with_manifest(
     Ok((class, manifest))
 }
 
+/// Applies an edit of the form's memory field to the memory fields that the Database already sets.
+fn sync_memory_request(patch: &mut Value, current: &Resources) {
+    if current.requests.memory.is_some()
+        && let Some(limit) = patch.pointer_mut(MEMORY_LIMIT)
+    {
+        let memory = if current.limits.memory.is_some() {
+            limit.clone()
+        } else {
+            limit.take()
+        };
+        patch["spec"]["resources"]["requests"]["memory"] = memory;
+    }
+}
+
 fn show_plan(report: &Report, typed: &FormValues) -> Markup {
     let steps = report.steps();
     html! {
@@ -337,13 +357,13 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
             &members.unwrap_or_default(),
         ),
         Field::new(
-            "/spec/resources/memory",
+            MEMORY_LIMIT,
             "Memory",
             Kind::Quantity,
             &memory.unwrap_or_default(),
         ),
         Field::new(
-            "/spec/resources/cpu",
+            "/spec/resources/limits/cpu",
             "CPU",
             Kind::Quantity,
             "Of each member, e.g. 500m",
@@ -383,4 +403,25 @@ fn setting(key: &str, setting: &Setting) -> Field {
         kind,
         &hint,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_memory_edit_updates_the_fields_that_are_set() {
+        let old = json!({"memory": "1Gi"});
+        for (current, expected) in [
+            (json!({}), [None, Some("2Gi")]),
+            (json!({"requests": old}), [Some("2Gi"), None]),
+            (json!({"requests": old, "limits": old}), [Some("2Gi"); 2]),
+        ] {
+            let mut patch = json!({"spec": {"resources": {"limits": {"memory": "2Gi"}}}});
+            sync_memory_request(&mut patch, &serde_json::from_value(current).unwrap());
+            let resources = &patch["spec"]["resources"];
+            let memory = ["requests", "limits"].map(|key| resources[key]["memory"].as_str());
+            assert_eq!(memory, expected);
+        }
+    }
 }

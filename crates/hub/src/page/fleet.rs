@@ -130,7 +130,7 @@ fn question(all: &[Arc<FleetDatabase>], typed: &FormValues) -> Markup {
             "Namespace",
             choice(|it| it.namespace_or_empty()),
         ),
-        ("class", "Class", choice(|it| &it.spec.class)),
+        ("class", "Class", choice(|it| &it.spec.class_name)),
         ("below", "Version below", Kind::Text),
     ];
     let flags = FLAGS.map(|(name, label, _)| (name, label, Kind::Flag));

@@ -1,11 +1,11 @@
-//! The pages of Rollouts. All goes to the hub's cluster with the person's own token.
+//! The pages of DatabaseRollouts. All goes to the hub's cluster with the person's own token.
 
 use std::cmp::Reverse;
 
 use axum::Form;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use backlot_api::Rollout;
+use backlot_api::DatabaseRollout;
 use backlot_api::rollout::{Canaries, DEFAULT_SOAK, Limits, Phase};
 use backlot_core::fleet::columns::{self, age};
 use backlot_core::fleet::rollout::{Order, is_over};
@@ -81,7 +81,7 @@ pub(super) async fn form(person: Person) -> Page {
 /// It is made paused, so that the person sees whom it has chosen before anything is edited.
 pub(super) async fn create(person: Person, Form(typed): Form<FormValues>) -> Response {
     let made = async {
-        let mut object = json!({"metadata": {}, "spec": {"paused": true, "selector": {"class": ""}, "change": {}}});
+        let mut object = json!({"metadata": {}, "spec": {"paused": true, "selector": {"className": ""}, "change": {}}});
         json_patch::merge(
             &mut object,
             &typed.patch(
@@ -108,20 +108,20 @@ pub(super) async fn create(person: Person, Form(typed): Form<FormValues>) -> Res
     }
 }
 
-fn api(person: &Person) -> Api<Rollout> {
+fn api(person: &Person) -> Api<DatabaseRollout> {
     Api::all(person.client.clone())
 }
 
-async fn get(person: &Person, name: &str) -> Result<Rollout, Failure> {
+async fn get(person: &Person, name: &str) -> Result<DatabaseRollout, Failure> {
     if !name.split('.').all(is_dns_label) {
         return Err(Failure::bad_request(format!(
-            "`{name}` is no name of a Rollout"
+            "`{name}` is no name of a DatabaseRollout"
         )));
     }
     Ok(api(person).get(name).await?)
 }
 
-fn change(rollout: &Rollout) -> String {
+fn change(rollout: &DatabaseRollout) -> String {
     let change = &rollout.spec.change;
     let version = change.version.iter().map(|it| format!("version {it}"));
     let image = change.image.iter().map(|it| format!("image {it}"));
@@ -134,10 +134,10 @@ fn change(rollout: &Rollout) -> String {
                 .map(|(key, value)| format!("{key}={value}")),
         )
         .collect();
-    format!("{}: {}", rollout.spec.selector.class, all.join(", "))
+    format!("{}: {}", rollout.spec.selector.class_name, all.join(", "))
 }
 
-fn orders(rollout: &Rollout) -> Markup {
+fn orders(rollout: &DatabaseRollout) -> Markup {
     let spec = &rollout.spec;
     let is_open = !is_over(rollout);
     let mut targets = rollout.status.iter().flat_map(|it| &it.targets);
@@ -176,7 +176,7 @@ fn orders(rollout: &Rollout) -> Markup {
             details {
                 summary { "Roll back" }
                 form method="post" {
-                    p { "Every database that was changed and is not skipped gets back what it had, at once and within the limits. This Rollout cannot go forward again." }
+                    p { "Every database that was changed and is not skipped gets back what it had, at once and within the limits. This DatabaseRollout cannot go forward again." }
                     button name="order" value="rollback" { "Roll all back" }
                 }
             }
@@ -211,11 +211,16 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
         field("/spec/change/config", "Settings", Pairs, pairs),
     ];
     let whom = vec![
-        field("/spec/selector/class", "Class", Text, "Needed"),
+        field("/spec/selector/className", "Class", Text, "Needed"),
         field("/spec/selector/sites", "Sites", List, list),
         field("/spec/selector/namespaces", "Namespaces", List, list),
-        field("/spec/selector/below", "Version below", Text, ""),
-        field("/spec/selector/matchLabels", "Labels", Pairs, pairs),
+        field("/spec/selector/versionBelow", "Version below", Text, ""),
+        field(
+            "/spec/selector/labelSelector/matchLabels",
+            "Labels",
+            Pairs,
+            pairs,
+        ),
     ];
     let pace = vec![
         field(

@@ -46,7 +46,7 @@ impl View {
                 site.status
                     .as_ref()
                     .filter(|it| it.connected)?
-                    .since
+                    .last_transition_time
                     .as_ref()?
                     .0,
             )
@@ -100,7 +100,7 @@ impl View {
             .get(&Key::global(name))
             .and_then(|it| it.status.clone());
         site.status = Some(known.unwrap_or(FleetSiteStatus {
-            since: Some(Time(now())),
+            last_transition_time: Some(Time(now())),
             message: Some("it has not answered yet".to_owned()),
             ..FleetSiteStatus::default()
         }));
@@ -123,7 +123,9 @@ impl View {
         let is_back = clients.insert(site.to_owned(), client).is_none();
         self.edit_site(site, |it| {
             (it.connected, it.databases, it.message) = (true, Some(count), None);
-            it.since = is_back.then(|| Time(now())).or(it.since.take());
+            it.last_transition_time = is_back
+                .then(|| Time(now()))
+                .or(it.last_transition_time.take());
         });
     }
 
@@ -137,7 +139,9 @@ impl View {
         }
         self.edit_site(site, |it| {
             (it.connected, it.message) = (false, Some(summary::line(why)));
-            it.since = was_here.then_some(Time(now)).or(it.since.take());
+            it.last_transition_time = was_here
+                .then_some(Time(now))
+                .or(it.last_transition_time.take());
         });
     }
 
@@ -156,9 +160,11 @@ impl View {
     fn dated(&self, mut database: FleetDatabase) -> FleetDatabase {
         let known = self.databases.get(&Key::of(&database));
         let status = database.status.get_or_insert_default();
-        status.known_since = known.as_ref().and_then(|it| it.state().known_since.clone());
+        status.last_update_time = known
+            .as_ref()
+            .and_then(|it| it.state().last_update_time.clone());
         if known.is_none_or(|it| it.state() != status) {
-            status.known_since = Some(Time(now()));
+            status.last_update_time = Some(Time(now()));
         }
         database
     }

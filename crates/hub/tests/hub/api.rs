@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::world::{World, call, pass};
 
 async fn get(world: &World, user: &str, path: &str) -> Response<String> {
-    let request = Request::get(format!("/apis/fleet.backlot.dev/v1alpha1/{path}"))
+    let request = Request::get(format!("/apis/fleet.backlot.dev/v1beta1/{path}"))
         .header("x-remote-user", user);
     call(backlot_hub::api::app(&world.hub), request, "").await
 }
@@ -76,7 +76,7 @@ async fn selectors_select_or_are_refused() {
     for query in [
         "labelSelector=team+in+(shop,x),!y",
         "labelSelector=team!=billing,team",
-        "fieldSelector=spec.database==orders,spec.site!=west",
+        "fieldSelector=spec.databaseName==orders,spec.site!=west",
     ] {
         assert_eq!(
             list(&world, "dba", query).await,
@@ -148,7 +148,7 @@ async fn a_silent_site_is_away_and_not_empty() {
         .unwrap();
     assert_eq!(
         list(&world, "dba", "").await,
-        ["ledger.east Away", "orders.east Away"]
+        ["ledger.east Unreachable", "orders.east Unreachable"]
     );
     assert!(
         get(&world, "dba", "fleetdatabases")
@@ -182,7 +182,7 @@ async fn an_expired_watch_and_an_unreadable_database_disturb_nobody() {
     pass(20).await;
     assert_eq!(world.hub.view.databases.all(), before);
     world.server.plant::<Database>(
-        json!({"metadata": {"namespace": "shop", "name": "odd"}, "spec": {"class": 7}}),
+        json!({"metadata": {"namespace": "shop", "name": "odd"}, "spec": {"className": 7}}),
     );
     pass(1).await;
     assert_eq!(
@@ -219,7 +219,7 @@ async fn a_tenants_large_databases_do_not_take_the_site_away() {
             json!({"namespace": "billing", "name": format!("a{number}"), "labels": labels});
         world
             .server
-            .plant::<Database>(json!({"metadata": metadata, "spec": {"class": "fake"}}));
+            .plant::<Database>(json!({"metadata": metadata, "spec": {"className": "fake"}}));
     }
     pass(30).await;
     assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);

@@ -1,7 +1,7 @@
 //! Links, with a fault at every write. Sites do at once what their halves say.
 
 use backlot_api::labels::UNLINK;
-use backlot_api::link::{DatabaseLink, LinkHalf, Phase, Side};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink, Phase, Side};
 use backlot_hub::links;
 use backlot_hub::settings::Settings;
 use backlot_testkit::fault::{Fault, When};
@@ -46,14 +46,14 @@ fn refuse(world: &World, path: &str, fault: Fault) {
 
 /// What the halves are told, the target's first.
 fn told(world: &World) -> Vec<(u64, Phase)> {
-    let halves = world.server.list::<LinkHalf>("").into_iter();
+    let halves = world.server.list::<LocalDatabaseLink>("").into_iter();
     halves
         .map(|it| (it.spec.decision.epoch, it.spec.decision.phase))
         .collect()
 }
 
 /// Answers whether its Database takes writes.
-fn obey(world: &World, half: &LinkHalf) -> bool {
+fn obey(world: &World, half: &LocalDatabaseLink) -> bool {
     let (spec, now) = (&half.spec, Timestamp::now());
     let role = match spec.decision.phase {
         _ if spec.decision.writer != spec.side => "Mirror",
@@ -61,10 +61,10 @@ fn obey(world: &World, half: &LinkHalf) -> bool {
         _ => "Writer",
     };
     let applied = json!({"type": "Applied", "status": "True", "reason": "Applied", "message": "", "lastTransitionTime": now});
-    let status = json!({"identity": {"clusterUid": spec.side, "publicKey": spec.side}, "reversible": true, "whole": true,
+    let status = json!({"identity": {"clusterUid": spec.side, "publicKey": spec.side}, "reversible": true, "consistent": true,
         "epoch": spec.decision.epoch, "role": role, "confirmed": true, "token": (role == "Fenced").then_some("end"),
-        "reached": spec.token, "flow": "Replicating", "lag": {"seconds": 0, "unit": "bytes"}, "observedAt": now, "conditions": [applied]});
-    let change = |it: &mut LinkHalf| it.status = from(status);
+        "reached": spec.token, "replicationState": "Replicating", "lag": {"seconds": 0, "unit": "bytes"}, "lastHeartbeatTime": now, "conditions": [applied]});
+    let change = |it: &mut LocalDatabaseLink| it.status = from(status);
     world
         .server
         .edit_status(&half.namespace().unwrap(), &half.name_any(), change)
@@ -76,7 +76,7 @@ fn obey(world: &World, half: &LinkHalf) -> bool {
 async fn until(world: &mut World, words: &str) {
     for _ in 0..90 {
         pass(1).await;
-        let halves = world.server.list::<LinkHalf>("");
+        let halves = world.server.list::<LocalDatabaseLink>("");
         assert!(halves.iter().filter(|it| obey(world, it)).count() <= 1);
         let Some(link) = link(world) else {
             return assert_eq!(words, "gone");
@@ -147,7 +147,7 @@ async fn a_deleted_link_stays_until_both_sites_were_told() {
         let mut world = World::new().await;
         link_to(&world, "east", "billing");
         until(&mut world, "Replicating").await;
-        refuse(&world, "/billing/linkhalves", fault);
+        refuse(&world, "/billing/localdatabaselinks", fault);
         delete(&world);
         pass(30).await;
         until(&mut world, "both sites were told; east/billing/ledger").await;
@@ -180,7 +180,7 @@ async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
     until(&mut world, "Replicating").await;
     let updates = When::Matching {
         method: Some(http::Method::PUT),
-        path: "/linkhalves/".into(),
+        path: "/localdatabaselinks/".into(),
         times: u64::MAX,
     };
     world.connection.inject(updates, Fault::Forbidden);
@@ -189,7 +189,7 @@ async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
     let status = link(&world).unwrap().status.unwrap();
     let message = &status.condition("Stalled").unwrap().message;
     assert!(
-        message.contains("LinkHalf east/") && message.contains("was revoked"),
+        message.contains("LocalDatabaseLink east/") && message.contains("was revoked"),
         "{message}"
     );
     assert!(!status.is("Ready"));

@@ -136,7 +136,7 @@ async fn the_plan_knows_what_others_take_of_the_quota() {
     world.limit("shop", 4);
     for (form, words) in [
         ("/spec/members=3", "other Databases have 3"),
-        ("/spec/resources/memory=1GB", "is not a quantity"),
+        ("/spec/resources/limits/memory=1GB", "is not a quantity"),
         ("/spec/members=1", "Apply this plan"),
     ] {
         let request = by(

@@ -52,7 +52,7 @@ pub fn cluster() -> ApiServer {
         let metadata = json!({"namespace": namespace, "name": name, "labels": {"team": namespace}});
         server
             .create::<Database>(&from(
-                json!({"metadata": metadata, "spec": {"class": "fake"}}),
+                json!({"metadata": metadata, "spec": {"className": "fake"}}),
             ))
             .unwrap();
     }

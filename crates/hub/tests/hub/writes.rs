@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backlot_api::{Database, Rollout};
+use backlot_api::{Database, DatabaseRollout};
 use backlot_hub::settings::Settings;
 use backlot_hub::{meters, rollouts};
 use backlot_testkit::fault::{Fault, When};
@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use crate::world::{World, from, operate, pass};
 
 fn roll_out(world: &World, change: &Value) {
-    let spec = json!({"selector": {"class": "fake"}, "change": change, "soak": "0s"});
+    let spec = json!({"selector": {"className": "fake"}, "change": change, "soak": "0s"});
     world
         .server
-        .create::<Rollout>(&from(json!({"metadata": {"name": "it"}, "spec": spec})))
+        .create::<DatabaseRollout>(&from(json!({"metadata": {"name": "it"}, "spec": spec})))
         .unwrap();
     rollouts::start(&world.hub);
 }
 
-/// Lets the sites work, and a new hub follow one that has died; answers the Rollout's summary.
+/// Lets the sites work, and a new hub follow one that has died; answers the DatabaseRollout's summary.
 async fn run(world: &mut World) -> String {
     for _ in 0..8 {
         pass(8).await;
@@ -32,7 +32,7 @@ async fn run(world: &mut World) -> String {
     }
     world
         .server
-        .get::<Rollout>("", "it")
+        .get::<DatabaseRollout>("", "it")
         .unwrap()
         .status
         .unwrap()
@@ -78,7 +78,7 @@ async fn there_and_back(write: u64, fault: Fault) -> bool {
     );
     world
         .server
-        .edit("", "it", |it: &mut Rollout| it.spec.rollback = true)
+        .edit("", "it", |it: &mut DatabaseRollout| it.spec.rollback = true)
         .unwrap();
     assert_eq!(
         run(&mut world).await,
@@ -181,7 +181,7 @@ async fn dry_runs_that_hang_hold_up_no_other_database_and_none_lists_a_namespace
         world
             .server
             .create::<Database>(&from(
-                json!({"metadata": metadata, "spec": {"class": "fake"}}),
+                json!({"metadata": metadata, "spec": {"className": "fake"}}),
             ))
             .unwrap();
     }

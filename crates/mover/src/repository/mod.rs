@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_standard::segment_names::SegmentNames;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -39,7 +39,7 @@ const ABOUT: &str = "database.json";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
-    /// UID of the Backup.
+    /// UID of the DatabaseBackup.
     pub id: String,
     /// Its name.
     pub name: String,
@@ -71,7 +71,7 @@ pub struct Record {
     #[serde(default)]
     pub log_generation: u32,
     /// The rest.
-    pub taken: Taken,
+    pub taken: BackupResult,
 }
 
 impl Record {
@@ -210,7 +210,7 @@ impl Repository {
         };
         let files = self.explained(self.open.get_all_snapshots())?;
         let mut all: Vec<_> = files.into_iter().filter_map(read).collect();
-        all.sort_by_key(|snapshot| snapshot.record.taken.finished.0);
+        all.sort_by_key(|snapshot| snapshot.record.taken.completion_time.0);
         Ok(all)
     }
 

@@ -44,7 +44,7 @@ pub(super) fn s3(s3: &S3, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true)
         .with_retry(retry())
-        .with_http_connector(Client::new(s3.certificate_authority.as_deref())?);
+        .with_http_connector(Client::new(s3.ca_bundle.as_deref())?);
     if let Some(endpoint) = &s3.endpoint {
         bucket = bucket.with_endpoint(endpoint.trim_end_matches('/'));
     }

@@ -36,11 +36,11 @@ impl Client {
         match authority {
             Some(pem) => {
                 for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-                    roots.add(certificate.context("spec.s3.certificateAuthority")?)?;
+                    roots.add(certificate.context("spec.s3.caBundle")?)?;
                 }
                 ensure!(
                     !roots.is_empty(),
-                    "spec.s3.certificateAuthority has no certificate in PEM"
+                    "spec.s3.caBundle has no certificate in PEM"
                 );
             }
             None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),

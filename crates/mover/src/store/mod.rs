@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use backlot_api::backup_store::Place;
+use backlot_api::backup_store::StoreLocation;
 use backlot_api::job;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -61,12 +61,12 @@ impl Store {
     }
 
     /// The root of a store. Its credentials are files in `folder`, named as in its Secret.
-    pub fn open(runtime: &Handle, place: &Place, folder: &std::path::Path) -> Result<Self> {
+    pub fn open(runtime: &Handle, place: &StoreLocation, folder: &std::path::Path) -> Result<Self> {
         let (objects, prefix) = match place {
-            Place::S3(s3) => (clouds::s3(s3, folder)?, &s3.prefix),
-            Place::Gcs(gcs) => (clouds::gcs(gcs, folder)?, &gcs.prefix),
-            Place::Azure(azure) => (clouds::azure(azure, folder)?, &azure.prefix),
-            Place::Claim => return Self::directory(runtime, job::CLAIM.as_ref()),
+            StoreLocation::S3(s3) => (clouds::s3(s3, folder)?, &s3.prefix),
+            StoreLocation::Gcs(gcs) => (clouds::gcs(gcs, folder)?, &gcs.prefix),
+            StoreLocation::Azure(azure) => (clouds::azure(azure, folder)?, &azure.prefix),
+            StoreLocation::Claim => return Self::directory(runtime, job::CLAIM.as_ref()),
         };
         Ok(Self::new(runtime, objects).below(prefix))
     }

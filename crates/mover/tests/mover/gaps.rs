@@ -96,7 +96,7 @@ fn the_audit_reports_damage_until_a_new_backup_follows() {
     let report = check();
     assert_eq!(
         (report.problem, report.recoverable_from),
-        (None, Some(second.finished.0.as_second()))
+        (None, Some(second.completion_time.0.as_second()))
     );
     delete(&world.store, &files(&world, "data")[0]);
     world.pause(std::time::Duration::from_mins(15));

@@ -6,7 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use backlot_api::backup_store::{Azure, AzureIdentity, Gcs, GcsIdentity, Identity, Place, S3};
+use backlot_api::backup_store::{
+    Azure, AzureIdentity, Gcs, GcsIdentity, Identity, S3, StoreLocation,
+};
 use backlot_mover::store::Store;
 use backlot_mover::{Surroundings as _, archive};
 use base64::Engine as _;
@@ -100,14 +102,19 @@ fn serve_s3(directory: &TempDir) -> (Server, S3) {
         prefix: "backlot/test".into(),
         region: "us-east-1".into(),
         endpoint: Some(format!("https://localhost:{}", address.port())),
-        certificate_authority: Some(own.cert.pem()),
+        ca_bundle: Some(own.cert.pem()),
         identity: None,
     };
     (start(&mut server, address), s3)
 }
 
 /// A store with these files of a mover's pod.
-fn open(world: &World, place: &Place, directory: &TempDir, files: &[(&str, &str)]) -> Store {
+fn open(
+    world: &World,
+    place: &StoreLocation,
+    directory: &TempDir,
+    files: &[(&str, &str)],
+) -> Store {
     for (name, content) in files {
         std::fs::write(directory.path().join(name), content).unwrap();
     }
@@ -146,7 +153,7 @@ fn backups_and_logs_go_through_s3_over_tls() {
     let (_server, s3) = serve_s3(&directory);
     let store = |world: &World, s3: &S3, key| {
         let keys = [("accessKeyId", "id"), ("secretAccessKey", key)];
-        open(world, &Place::S3(s3.clone()), &directory, &keys)
+        open(world, &StoreLocation::S3(s3.clone()), &directory, &keys)
     };
     world.store = store(&world, &s3, "key");
     is_a_store(&world);
@@ -186,7 +193,12 @@ fn a_token_of_the_pod_is_exchanged_for_keys() {
         endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
     });
     let service = std::thread::spawn(move || give_keys(&listener));
-    let store = open(&world, &Place::S3(s3), &directory, &[("token", "who-i-am")]);
+    let store = open(
+        &world,
+        &StoreLocation::S3(s3),
+        &directory,
+        &[("token", "who-i-am")],
+    );
     store.write("object", vec!["content".into()]).unwrap();
     let asked = service.join().unwrap();
     assert!(
@@ -232,7 +244,7 @@ fn backups_and_logs_go_through_azure() {
     ]);
     let _server = start(server.arg(address.port().to_string()), address);
     make_container(address, b"key");
-    let place = Place::Azure(Azure {
+    let place = StoreLocation::Azure(Azure {
         account: "acme".into(),
         container: "vault".into(),
         prefix: "backlot/test".into(),
@@ -324,7 +336,7 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
     let key = json!({"private_key": String::from_utf8(key.stdout).unwrap(), "private_key_id": "1", "client_email": "a@b"});
     world.store = open(
         &world,
-        &Place::Gcs(gcs.clone()),
+        &StoreLocation::Gcs(gcs.clone()),
         &directory,
         &[("serviceAccountKey", &key.to_string())],
     );
@@ -335,7 +347,7 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
     gcs.identity = Some(GcsIdentity { provider, endpoint });
     let store = open(
         &world,
-        &Place::Gcs(gcs),
+        &StoreLocation::Gcs(gcs),
         &directory,
         &[("token", "who-i-am")],
     );
@@ -355,7 +367,7 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
 fn a_token_of_the_pod_is_exchanged_for_one_of_azure() {
     let (world, directory, address) = (World::new(), tempfile::tempdir().unwrap(), free_address());
     let (seen, endpoint) = (gate(None, address), Some(format!("http://{address}")));
-    let place = Place::Azure(Azure {
+    let place = StoreLocation::Azure(Azure {
         account: "acme".into(),
         container: "vault".into(),
         prefix: String::new(),

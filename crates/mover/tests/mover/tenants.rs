@@ -20,7 +20,7 @@ fn the_next_namespace_with_the_same_name_needs_consent() {
     assert!(
         world
             .refusal(json!({"namespaceUid": "second"}))
-            .contains("spec.copies")
+            .contains("spec.restoreGrants")
     );
     world.options = json!({"namespaceUid": "second"});
     world.back_up("ours", 1).unwrap();
@@ -130,7 +130,7 @@ fn backups_from_before_an_adoption_expire_with_consent() {
         write(&world, name);
         round(&world, None).unwrap();
         let outcome = format!("{:?}", world.order(name, 1));
-        assert_eq!(outcome.contains("spec.copies"), warns, "{outcome}");
+        assert_eq!(outcome.contains("spec.restoreGrants"), warns, "{outcome}");
         world.pause(Duration::from_hours(48));
     }
     assert!(!log(&world).segments("").unwrap().contains_key("01"));

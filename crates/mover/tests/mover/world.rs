@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backlot_api::backup::Taken;
+use backlot_api::backup::BackupResult;
 use backlot_api::job::{Choice, Cluster, Order, Outcome};
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
@@ -377,7 +377,7 @@ impl World {
         let mut order = json!({
             "id": format!("{}-{name}", self.uid), "name": name, "isScheduled": true, "engine": "acme", "version": "1",
             "method": {"name": "all", "consistency": "exact", "scope": self.scope},
-            "about": {"spec": {"class": "acme"}}, "keep": {"last": last},
+            "about": {"spec": {"className": "acme"}}, "keep": {"last": last},
         });
         order
             .as_object_mut()
@@ -389,7 +389,7 @@ impl World {
         outcome
     }
 
-    pub fn back_up(&self, name: &str, last: u32) -> Result<Taken> {
+    pub fn back_up(&self, name: &str, last: u32) -> Result<BackupResult> {
         match self.order(name, last) {
             Outcome::Taken { taken, .. } => Ok(*taken),
             other => bail!("{other:?}"),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_api::{Account, labels};
+use backlot_api::{DatabaseAccount, labels};
 use backlot_core::ledger::Ledger;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
@@ -51,8 +51,8 @@ impl Life {
         );
         world.server.create(&copy).unwrap();
         let grant = json!({"kind": "database", "name": "shop", "access": "Read"});
-        let spec = json!({"database": NAME, "grants": [grant], "bindingNamespaces": ["shop"], "rotation": {"overlap": "1h"}});
-        let account: Account =
+        let spec = json!({"databaseName": NAME, "grants": [grant], "bindingNamespaces": ["shop"], "rotation": {"overlap": "1h"}});
+        let account: DatabaseAccount =
             from(json!({"metadata": {"name": "web", "namespace": NAMESPACE}, "spec": spec}));
         world.server.create(&account).unwrap();
         Self {
@@ -74,7 +74,7 @@ impl Life {
     }
 
     fn says(&self, words: &str) -> bool {
-        let account = self.world.server.get::<Account>(NAMESPACE, "web");
+        let account = self.world.server.get::<DatabaseAccount>(NAMESPACE, "web");
         let conditions = account
             .and_then(|it| it.status)
             .unwrap_or_default()
@@ -125,7 +125,7 @@ impl Life {
                 return;
             }
         }
-        let account = self.world.server.get::<Account>(NAMESPACE, "web");
+        let account = self.world.server.get::<DatabaseAccount>(NAMESPACE, "web");
         panic!("{:?}: {account:?} {:?}", self.fault, self.world.errors);
     }
 
@@ -133,7 +133,7 @@ impl Life {
     async fn run(mut self) -> u64 {
         self.until(|it| it.says("can connect")).await;
         let first = self.bound("shop").unwrap();
-        let rotate = |it: &mut Account| it.spec.rotation.request_id = Some("1".to_owned());
+        let rotate = |it: &mut DatabaseAccount| it.spec.rotation.request_id = Some("1".to_owned());
         self.world
             .server
             .edit(NAMESPACE, "web", rotate)
@@ -144,10 +144,15 @@ impl Life {
         assert_eq!(self.bound("shop"), self.bound(NAMESPACE));
         self.world
             .server
-            .delete::<Account>(NAMESPACE, "web", None)
+            .delete::<DatabaseAccount>(NAMESPACE, "web", None)
             .unwrap();
-        self.until(|it| it.world.server.get::<Account>(NAMESPACE, "web").is_none())
-            .await;
+        self.until(|it| {
+            it.world
+                .server
+                .get::<DatabaseAccount>(NAMESPACE, "web")
+                .is_none()
+        })
+        .await;
         assert_eq!(self.ledger(), json!({}), "{:?}", self.fault);
         assert_eq!(self.made.len(), 2, "{:?}", self.fault);
         self.writes

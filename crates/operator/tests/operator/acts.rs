@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backlot_api::{Database, Operation};
+use backlot_api::{Database, DatabaseOperation};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_operator::acts::Acts;
@@ -24,11 +24,11 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         Fault::Forbidden,
     ] {
         let mut world = World::with_database(Elections::Engine, json!({"members": 3})).await;
-        let operation: Operation = from(json!({
-            "apiVersion": "backlot.dev/v1alpha1",
-            "kind": "Operation",
+        let operation: DatabaseOperation = from(json!({
+            "apiVersion": "backlot.dev/v1beta1",
+            "kind": "DatabaseOperation",
             "metadata": {"name": "move", "namespace": NAMESPACE},
-            "spec": {"database": NAME, "switchover": {}},
+            "spec": {"databaseName": NAME, "switchover": {}},
         }));
         world.server.create(&operation).unwrap();
         let connection = world.connection.clone();
@@ -36,7 +36,7 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
         connection.inject(
             When::Matching {
                 method: Some(Method::PUT),
-                path: "/operations/move/status".to_owned(),
+                path: "/databaseoperations/move/status".to_owned(),
                 times: 1,
             },
             fault,
@@ -49,12 +49,12 @@ async fn an_act_is_answered_once_whatever_is_lost_on_the_way() {
             name: "move".to_owned(),
         };
         for _ in 0..4 {
-            let known: Operation = world.server.get(NAMESPACE, "move").unwrap();
+            let known: DatabaseOperation = world.server.get(NAMESPACE, "move").unwrap();
             let cache = &operator.caches.operations;
             cache.take("", Event::Apply(known));
             drop(acts.reconcile(&key, epoch).await);
         }
-        let known: Operation = world.server.get(NAMESPACE, "move").unwrap();
+        let known: DatabaseOperation = world.server.get(NAMESPACE, "move").unwrap();
         assert!(known.is_over(), "{fault:?}: {:?}", known.status);
         let conditions = known.status.unwrap().conditions;
         assert_eq!(conditions[1].reason, "Unsupported", "{fault:?}");
@@ -75,11 +75,11 @@ async fn a_rebuild_is_ordered_once_whatever_is_lost_on_the_way() {
         Fault::InternalErrorAfter,
     ] {
         let mut world = World::with_database(Elections::Engine, json!({"members": 3})).await;
-        let operation: Operation = from(json!({
-            "apiVersion": "backlot.dev/v1alpha1",
-            "kind": "Operation",
+        let operation: DatabaseOperation = from(json!({
+            "apiVersion": "backlot.dev/v1beta1",
+            "kind": "DatabaseOperation",
             "metadata": {"name": "anew", "namespace": NAMESPACE},
-            "spec": {"database": NAME, "rebuild": {"member": format!("{NAME}-1")}, "notAfter": "2999-01-01T00:00:00Z"},
+            "spec": {"databaseName": NAME, "rebuild": {"member": format!("{NAME}-1")}, "notAfter": "2999-01-01T00:00:00Z"},
         }));
         world.server.create(&operation).unwrap();
         let path = format!("/databases/{NAME}/status");
@@ -111,7 +111,10 @@ async fn a_rebuild_is_ordered_once_whatever_is_lost_on_the_way() {
         let database: Database = world.server.get(NAMESPACE, NAME).unwrap();
         let status = database.status.unwrap();
         assert_eq!(
-            (status.requests.len(), status.groups[0].changes.len()),
+            (
+                status.processed_requests.len(),
+                status.groups[0].changes.len()
+            ),
             (1, 1),
             "{fault:?}"
         );

@@ -33,7 +33,7 @@ impl Bench {
             server.define(&definition).unwrap();
         }
         let class: DatabaseClass = from(json!({
-            "apiVersion": "backlot.dev/v1alpha1",
+            "apiVersion": "backlot.dev/v1beta1",
             "kind": "DatabaseClass",
             "metadata": {"name": "fake"},
             "spec": {"versions": [{"version": "1", "image": "registry.example/fake:1"}]},
@@ -291,7 +291,9 @@ async fn an_inspection_pod_is_replaced_when_pull_secrets_change() {
     bench.pass().await;
     assert_eq!(bench.pods(), []);
     bench.pass().await;
-    let edit = |class: &mut DatabaseClass| class.spec.image_pull_secrets = vec!["own".into()];
+    let edit = |class: &mut DatabaseClass| {
+        class.spec.image_pull_secrets = from(json!([{"name": "own"}]));
+    };
     bench.server.edit("", "fake", edit).unwrap();
     for _ in 0..3 {
         bench.pass().await;

@@ -2,7 +2,7 @@
 //! nothing about where a Database ends.
 
 use backlot_api::database::DeletionPolicy;
-use backlot_api::{BackupStore, Database, DatabaseImage, Operation};
+use backlot_api::{BackupStore, Database, DatabaseImage, DatabaseOperation};
 use backlot_standard::manifest::Elections;
 use backlot_testkit::fault::{Fault, When};
 use backlot_testkit::sweep::sample;
@@ -402,18 +402,23 @@ async fn restore_in_place() {
             world
                 .server
                 .advance(jiff::Timestamp::now().duration_since(world.server.now()));
-            let store = from(json!({"claim": "vault", "secret": "vault", "namespaces": {}}));
+            let store = from(
+                json!({"claimName": "vault", "secretRef": {"name": "vault"}, "namespaceSelector": {}}),
+            );
             world
                 .server
                 .create(&BackupStore::new("vault", store))
                 .unwrap();
-            let restore = json!({"replaces": world.cluster_uid(), "from": {"store": "vault", "database": NAME}});
-            let operation = json!({"metadata": {"name": "back", "namespace": NAMESPACE}, "spec": {"database": NAME, "restore": restore}});
-            world.server.create(&from::<Operation>(operation)).unwrap();
+            let restore = json!({"clusterUid": world.cluster_uid(), "from": {"storeName": "vault", "databaseName": NAME}});
+            let operation = json!({"metadata": {"name": "back", "namespace": NAMESPACE}, "spec": {"databaseName": NAME, "restore": restore}});
+            world
+                .server
+                .create(&from::<DatabaseOperation>(operation))
+                .unwrap();
         },
         back: None,
         end: |world| {
-            let operation: Operation = world.server.get(NAMESPACE, "back").unwrap();
+            let operation: DatabaseOperation = world.server.get(NAMESPACE, "back").unwrap();
             let complete = &operation.status.unwrap().conditions[0];
             assert_eq!(complete.status, "True", "{complete:?}");
             ready_with(world, 2);
@@ -428,7 +433,7 @@ async fn restore_in_place() {
             let entry = |secret: &Secret, key: &str| secret.data.as_ref().unwrap()[key].clone();
             assert_eq!(entry(&old, "secret.admin"), entry(&new, "secret.admin"));
             assert_ne!(entry(&old, "ca.key"), entry(&new, "ca.key"));
-            assert!(old.annotations()["backlot.dev/founded"].contains("\"founded\":true"));
+            assert!(old.annotations()["backlot.dev/bootstrapped"].contains("\"founded\":true"));
             let claims = world.server.list::<PersistentVolumeClaim>(NAMESPACE);
             let is_new = claims
                 .iter()

@@ -81,17 +81,17 @@ async fn a_shrink_while_agents_cannot_be_reached_removes_nobody() {
 async fn odd_databases_do_not_stop_others() {
     let mut world = World::new(Elections::Engine);
     let odd = [
-        ("a-class", json!({"class": "nowhere"})),
+        ("a-class", json!({"className": "nowhere"})),
         ("a-version", json!({"version": "99"})),
         ("a-setting", json!({"config": {"noSuchKey": "1"}})),
         ("a-type", json!({"config": {"maxClients": "many"}})),
         (
             "a-size",
-            json!({"storage": {"size": "1"}, "members": 9, "resources": {"memory": "1"}}),
+            json!({"storage": {"size": "1"}, "members": 9, "resources": {"limits": {"memory": "1"}}}),
         ),
         (
             "a-component",
-            json!({"components": {"nobody": {"members": 3}}}),
+            json!({"components": [{"name": "nobody", "members": 3}]}),
         ),
     ];
     for (name, spec) in &odd {
@@ -106,7 +106,7 @@ async fn odd_databases_do_not_stop_others() {
         "stringData": {},
     }));
     secret.metadata.annotations =
-        Some([(labels::FOUNDED.to_owned(), "{not json".to_owned())].into());
+        Some([(labels::BOOTSTRAPPED.to_owned(), "{not json".to_owned())].into());
     secret.data = Some(
         [
             ("ca.crt", "x"),

@@ -3,9 +3,10 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use backlot_api::link::{DatabaseLink, LinkHalf};
+use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_api::{
-    Account, Backup, BackupStore, Database, DatabaseClass, DatabaseObject, Operation, Rollout,
+    BackupStore, Database, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseObject,
+    DatabaseOperation, DatabaseRollout,
 };
 use backlot_core::health::{self, Conditions as _, HealthRules, RECONCILING, STALLED, Source};
 use backlot_standard::manifest::Elections;
@@ -64,20 +65,20 @@ fn states<K: HealthRules + Serialize + DeserializeOwned>(spec: &Value, failure: 
 }
 
 fn cases() -> Vec<Case> {
-    let of_database = json!({"database": "db", "kind": "topic", "grants": []});
+    let of_database = json!({"databaseName": "db", "type": "topic", "grants": []});
     let end = json!({"site": "east", "namespace": "shop", "name": "db"});
-    let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "since": "2020-01-01T00:00:00Z"});
-    let half = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": end, "decision": decision});
+    let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "startTime": "2020-01-01T00:00:00Z"});
+    let half = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": end, "decision": decision});
     let failed = "Complete/False/Broken Failed/True/Broken";
     let kinds = [
-        states::<Account>(&of_database, "Ready/False/InvalidAccount"),
-        states::<Backup>(&of_database, failed),
+        states::<DatabaseAccount>(&of_database, "Ready/False/InvalidAccount"),
+        states::<DatabaseBackup>(&of_database, failed),
         states::<BackupStore>(
-            &json!({"claim": "a", "secret": "a", "namespaces": {}}),
+            &json!({"claimName": "a", "secretRef": {"name": "a"}, "namespaceSelector": {}}),
             "Ready/False/StoreFailed",
         ),
         states::<Database>(
-            &json!({"class": "a"}),
+            &json!({"className": "a"}),
             "Ready/False/UpdateStopped Degraded/True/UpdateStopped",
         ),
         states::<DatabaseClass>(&json!({"versions": []}), "Ready/False/ImageRefused"),
@@ -86,14 +87,17 @@ fn cases() -> Vec<Case> {
             "Ready/False/NeedsReseed",
         ),
         states::<DatabaseObject>(&of_database, "Ready/False/InvalidObject"),
-        states::<LinkHalf>(&half, "Applied/False/NotEmpty"),
-        states::<Operation>(&of_database, failed),
-        states::<Rollout>(
-            &json!({"selector": {"class": "a"}, "change": {}}),
+        states::<LocalDatabaseLink>(&half, "Applied/False/NotEmpty"),
+        states::<DatabaseOperation>(&of_database, failed),
+        states::<DatabaseRollout>(
+            &json!({"selector": {"className": "a"}, "change": {}}),
             "Complete/False/Harm Halted/True/Harm",
         ),
     ];
-    let definitions = backlot_api::definitions().into_iter();
+    // A quota has no conditions: it is healthy as soon as it exists.
+    let definitions = backlot_api::definitions()
+        .into_iter()
+        .filter(|it| it.spec.names.kind != "DatabaseQuota");
     let with_status =
         definitions.filter(|it| json!(it.spec.versions[0].subresources)["status"].is_object());
     assert_eq!(with_status.count(), kinds.len(), "a kind is not covered");
@@ -129,11 +133,11 @@ fn every_kind_reports_its_health() {
 fn kstatus_and_argo_cd_agree_for_every_kind() {
     let mut cases = cases();
     let stopped: Database = object(
-        &json!({"class": "a", "stopped": true}),
+        &json!({"className": "a", "stopped": true}),
         "Ready/False/Stopped",
     );
     let paused: Database = object(
-        &json!({"class": "a", "paused": true}),
+        &json!({"className": "a", "paused": true}),
         "Ready/True/Ready Progressing/False/Paused",
     );
     cases.push((json!(paused), "InProgress Suspended"));
@@ -165,7 +169,8 @@ fn assert_health(cases: &[Case], flux_expressions: Option<&str>) {
 
 #[test]
 fn an_operation_that_is_reconciling_is_not_over() {
-    let operation: Operation = object(&json!({"database": "db"}), "Complete/False/Queued");
+    let operation: DatabaseOperation =
+        object(&json!({"databaseName": "db"}), "Complete/False/Queued");
     assert!(operation.true_condition(RECONCILING).is_some() && !operation.is_over());
 }
 
@@ -174,7 +179,7 @@ async fn a_database_is_reconciling_until_the_last_member_has_changed() {
     let mut world = World::with_database(Elections::Engine, json!({"members": 3})).await;
     world.replaces_pods = true;
     let before = world.connection.writes().len();
-    world.edit(|it| it.spec.resources = from(json!({"memory": "3Gi"})));
+    world.edit(|it| it.spec.resources = from(json!({"limits": {"memory": "3Gi"}})));
     world.settle().await;
     let writes = world.connection.writes().split_off(before);
     let last_pod = writes
@@ -206,7 +211,7 @@ async fn a_database_is_reconciling_until_the_last_member_has_changed() {
 fn a_database_is_not_current_while_its_backups_do_not_work() {
     for (protected, is_reconciling) in [("False/StoreNotFound", true), ("True/BackedUp", false)] {
         let conditions = format!("Ready/True/Ready Protected/{protected}");
-        let database: Database = object(&json!({"class": "a"}), &conditions);
+        let database: Database = object(&json!({"className": "a"}), &conditions);
         assert_eq!(
             database.true_condition(RECONCILING).is_some(),
             is_reconciling

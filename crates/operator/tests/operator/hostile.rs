@@ -31,7 +31,7 @@ fn kinds() -> [(Plant, Value); 11] {
     [
         (
             ApiServer::plant::<Database>,
-            json!({"spec": {"class": "x"}}),
+            json!({"spec": {"className": "x"}}),
         ),
         (
             ApiServer::plant::<DatabaseClass>,
@@ -156,7 +156,7 @@ async fn a_record_on_a_secret_has_no_foreign_image_inspected() {
     let record = |world: &World, image: &str| {
         let record = json!({"groups": [], "image": image}).to_string();
         let change = |secret: &mut Secret| {
-            let record = (labels::FOUNDED.to_owned(), record);
+            let record = (labels::BOOTSTRAPPED.to_owned(), record);
             secret.annotations_mut().extend([record]);
         };
         world

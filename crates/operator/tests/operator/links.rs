@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use backlot_api::link::{Family, LinkGrant, LinkHalf, LinkRole};
+use backlot_api::Database;
+use backlot_api::labels::PROMOTE;
+use backlot_api::link::{Family, LinkGrant, LinkRole, LocalDatabaseLink};
 use backlot_core::link::hub::new_half;
 use backlot_core::link_record::LinkRecord;
 use backlot_core::names;
@@ -15,9 +17,13 @@ use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
 use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::{Secret, Service};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::world::{NAME, NAMESPACE, World, database, fill, from};
+
+/// Differs from the name of the Database.
+const GRANT: &str = "to-west";
 
 struct Site {
     world: World,
@@ -31,7 +37,7 @@ struct Site {
 }
 
 fn decision(epoch: u64, phase: &str) -> Value {
-    json!({"epoch": epoch, "writer": "Source", "phase": phase, "since": "2026-01-01T00:00:00Z"})
+    json!({"epoch": epoch, "writer": "Source", "phase": phase, "startTime": "2026-01-01T00:00:00Z"})
 }
 
 impl Site {
@@ -68,11 +74,11 @@ impl Site {
         }
     }
 
-    fn half(&self) -> Option<LinkHalf> {
+    fn half(&self) -> Option<LocalDatabaseLink> {
         self.world.server.get(NAMESPACE, NAME)
     }
 
-    fn edit_half(&self, change: impl FnOnce(&mut LinkHalf)) {
+    fn edit_half(&self, change: impl FnOnce(&mut LocalDatabaseLink)) {
         self.world
             .server
             .edit(NAMESPACE, NAME, change)
@@ -83,8 +89,16 @@ impl Site {
     fn delete_half(&self) {
         self.world
             .server
-            .delete::<LinkHalf>(NAMESPACE, NAME, None)
+            .delete::<LocalDatabaseLink>(NAMESPACE, NAME, None)
             .unwrap();
+    }
+
+    fn confirm_promotion(&self) {
+        let link_uid = self.half().unwrap().spec.link_uid;
+        let annotate = |it: &mut Database| {
+            it.annotations_mut().insert(PROMOTE.to_owned(), link_uid);
+        };
+        self.world.server.edit(NAMESPACE, NAME, annotate).unwrap();
     }
 
     fn says(&self, words: &str) -> bool {
@@ -163,14 +177,13 @@ impl Site {
     async fn join(&mut self) {
         let server = &self.world.server;
         let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
-        let spec =
-            json!({"peer": peer, "send": true, "receive": true, "door": {"type": "ClusterIP"}});
+        let spec = json!({"databaseName": NAME, "peer": peer, "send": true, "receive": true, "endpoint": {"type": "ClusterIP"}});
         server
             .create::<LinkGrant>(&from(
-                json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": spec}),
+                json!({"metadata": {"namespace": NAMESPACE, "name": GRANT}, "spec": spec}),
             ))
             .unwrap();
-        let spec = json!({"link": "it", "linkUid": server.revision().to_string(), "family": self.family, "side": "Target",
+        let spec = json!({"linkName": "it", "linkUid": server.revision().to_string(), "topology": self.family, "side": "Target",
             "peer": peer, "decision": decision(1, "Proposed")});
         server
             .create(&new_half(NAMESPACE, NAME, from(spec)))
@@ -204,7 +217,7 @@ impl Site {
 
         self.world
             .server
-            .delete::<LinkGrant>(NAMESPACE, NAME, None)
+            .delete::<LinkGrant>(NAMESPACE, GRANT, None)
             .unwrap();
         self.until("closed", |it| it.says("LinkGrant") && !it.has_door())
             .await;
@@ -214,8 +227,10 @@ impl Site {
         };
         assert_eq!(self.role(), role);
 
-        self.is_held = false;
         self.delete_half();
+        self.until("blocked", |it| it.says(PROMOTE)).await;
+        self.is_held = false;
+        self.confirm_promotion();
         self.until("released", |it| {
             // Ready may date from before the release if the reconcile after it has failed.
             it.half().is_none()
@@ -323,7 +338,22 @@ async fn a_half_that_cannot_be_read_outlasts_no_grant() {
     site.reads_halves = false;
     site.world
         .server
-        .delete::<LinkGrant>(NAMESPACE, NAME, None)
+        .delete::<LinkGrant>(NAMESPACE, GRANT, None)
         .unwrap();
     site.until("closed", |it| !it.has_door()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_the_database_unblocks_the_deletion_of_its_local_link() {
+    let mut site = Site::new(Family::Mirror).await;
+    site.join().await;
+    site.delete_half();
+    site.until("blocked", |it| it.says(PROMOTE)).await;
+    site.is_held = false;
+    site.world
+        .server
+        .delete::<Database>(NAMESPACE, NAME, None)
+        .unwrap();
+    site.until("deleted", |it| it.half().is_none()).await;
+    assert!(site.record().is_none_or(|it| !it.role().stands_alone()));
 }

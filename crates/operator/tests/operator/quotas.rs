@@ -1,11 +1,15 @@
 //! Quotas of a namespace.
 
 use backlot_api::{Database, DatabaseQuota};
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller as _;
+use backlot_operator::caches::Caches;
+use backlot_operator::quota_status::Quotas;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use crate::faults::three;
-use crate::world::{NAME, NAMESPACE, World, database, from};
+use crate::world::{Listing, NAME, NAMESPACE, World, database, from};
 
 fn limit(world: &World, spec: &Value) {
     let quota: DatabaseQuota =
@@ -47,7 +51,7 @@ async fn a_lower_quota_takes_nothing_away_and_refuses_only_more() {
     let mut world = three(json!({})).await;
     limit(
         &world,
-        &json!({"members": 1, "memory": "1Mi", "storage": "1Gi", "classes": ["other"]}),
+        &json!({"members": 1, "memory": "1Mi", "storage": "1Gi", "classNames": ["other"]}),
     );
     world.steps(3).await;
     world.must_be_ready();
@@ -57,12 +61,17 @@ async fn a_lower_quota_takes_nothing_away_and_refuses_only_more() {
     let told = world.condition(NAME, "Ready").2;
     for words in [
         "spec.members: 5 in all",
-        "spec.resources.memory",
+        "spec.resources.limits.memory",
         "spec.storage: 5Gi in all refused: DatabaseQuota team allows 1Gi",
     ] {
         assert!(told.contains(words), "{told}");
     }
-    assert!(world.condition("new", "Ready").2.starts_with("spec.class"));
+    assert!(
+        world
+            .condition("new", "Ready")
+            .2
+            .starts_with("spec.className")
+    );
     assert_eq!(world.server.list::<Pod>(NAMESPACE).len(), 3);
 }
 
@@ -78,4 +87,42 @@ async fn members_count_until_they_have_left() {
             (members, members)
         );
     }
+}
+
+/// Reconciles the quota. Returns its status and the number of API requests made.
+async fn reconcile_quota(world: &World) -> (Value, usize) {
+    let connection = world.server.connect();
+    let controller = Quotas {
+        client: connection.client(),
+        caches: Caches::default(),
+    };
+    Listing::of(&world.server).fill(&controller.caches);
+    let stored = || -> DatabaseQuota { world.server.get(NAMESPACE, "team").unwrap() };
+    controller.reconcile(&Key::of(&stored()), 1).await.unwrap();
+    (json!(stored().status), connection.recorded().len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn usage_is_written_only_when_it_or_the_generation_changes() {
+    let mut world = three(json!({})).await;
+    let footprint = world.database().status.unwrap().footprint.unwrap();
+    let status = |generation: i64, members: u64| {
+        let memory = backlot_core::quantity::show_bytes(footprint.memory_bytes / 3 * members);
+        let used = json!({"members": members, "memory": memory, "storage": format!("{members}Gi")});
+        json!({"observedGeneration": generation, "used": used})
+    };
+    limit(&world, &json!({"members": 4}));
+    assert_eq!(reconcile_quota(&world).await, (status(1, 3), 1));
+    assert_eq!(reconcile_quota(&world).await, (status(1, 3), 0));
+
+    // The second one exceeds the quota and reserves nothing.
+    for name in ["a", "b"] {
+        let single = database(name, json!({"members": 1}));
+        world.server.create(&single).unwrap();
+    }
+    world.steps(15).await;
+    assert_eq!(reconcile_quota(&world).await, (status(1, 4), 1));
+
+    limit(&world, &json!({"members": 2}));
+    assert_eq!(reconcile_quota(&world).await, (status(2, 4), 1));
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use backlot_api::link::LinkGrant;
 use backlot_api::{
-    Account, Backup, BackupStore, DatabaseClass, DatabaseObject, Operation, VolumeSnapshot,
+    BackupStore, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseObject, DatabaseOperation,
+    VolumeSnapshot,
 };
 use backlot_core::link::hub::new_half;
 use backlot_kubeio::cache::Key;
@@ -34,8 +35,8 @@ use crate::world::{MemoryAgents, NAME, NAMESPACE, World, database, fill, from};
 
 const SYSTEM: &str = "backlot-system";
 const DATABASE: &str = "namespaces/default/databases/orders";
-const ACCOUNT: &str = "namespaces/default/accounts/it";
-const BACKUP: &str = "namespaces/default/backups/it";
+const ACCOUNT: &str = "namespaces/default/databaseaccounts/it";
+const BACKUP: &str = "namespaces/default/databasebackups/it";
 /// The API server's message for [`Fault::Forbidden`].
 const CAUSE: &str = "the permission was revoked";
 
@@ -152,7 +153,7 @@ impl Bench {
     }
 
     fn get(&self, owner: &str) -> Value {
-        let path = format!("/apis/backlot.dev/v1alpha1/{owner}");
+        let path = format!("/apis/backlot.dev/v1beta1/{owner}");
         self.world
             .server
             .request(Method::GET, &path, "application/json", &Value::Null)
@@ -224,7 +225,7 @@ fn create<K: Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
 }
 
 fn change_memory(world: &World) {
-    world.edit(|it| it.spec.resources = from(json!({"memory": "3Gi"})));
+    world.edit(|it| it.spec.resources = from(json!({"limits": {"memory": "3Gi"}})));
 }
 
 fn change_service(world: &World) {
@@ -246,10 +247,10 @@ fn empty_slice(world: &World) {
 
 fn add_account(world: &World) {
     let grant = json!({"kind": "database", "name": "shop", "access": "Read"});
-    create::<Account>(
+    create::<DatabaseAccount>(
         world,
         Some(NAMESPACE),
-        &json!({"database": NAME, "grants": [grant]}),
+        &json!({"databaseName": NAME, "grants": [grant]}),
     );
 }
 
@@ -262,24 +263,24 @@ fn add_object(world: &World) {
     create::<DatabaseObject>(
         world,
         Some(NAMESPACE),
-        &json!({"database": NAME, "kind": "topic", "deletionPolicy": "Delete"}),
+        &json!({"databaseName": NAME, "type": "topic", "deletionPolicy": "Delete"}),
     );
 }
 
 fn add_restart(world: &World) {
-    create::<Operation>(
+    create::<DatabaseOperation>(
         world,
         Some(NAMESPACE),
-        &json!({"database": NAME, "restart": {}}),
+        &json!({"databaseName": NAME, "restart": {}}),
     );
 }
 
 fn add_link(world: &World) {
     let peer = json!({"site": "west", "namespace": "shop", "name": NAME});
-    let grant = json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": {"peer": peer, "receive": true}});
+    let grant = json!({"metadata": {"namespace": NAMESPACE, "name": NAME}, "spec": {"databaseName": NAME, "peer": peer, "receive": true}});
     world.server.create::<LinkGrant>(&from(grant)).unwrap();
-    let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "since": "2026-01-01T00:00:00Z"});
-    let spec = json!({"link": "it", "linkUid": "1", "family": "Mirror", "side": "Target", "peer": peer, "decision": decision});
+    let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "startTime": "2026-01-01T00:00:00Z"});
+    let spec = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": peer, "decision": decision});
     world
         .server
         .create(&new_half(NAMESPACE, NAME, from(spec)))
@@ -292,32 +293,33 @@ fn add_store(world: &World) {
     create::<BackupStore>(
         world,
         None,
-        &json!({"claim": "it", "secret": "it", "namespaces": {}, "volumeSnapshotClasses": ["local"]}),
+        &json!({"claimName": "it", "secretRef": {"name": "it"}, "namespaceSelector": {}, "volumeSnapshotClassNames": ["local"]}),
     );
 }
 
 fn add_backup(world: &World) {
     add_store(world);
-    create::<Backup>(
+    create::<DatabaseBackup>(
         world,
         Some(NAMESPACE),
-        &json!({"database": NAME, "store": "it"}),
+        &json!({"databaseName": NAME, "storeName": "it"}),
     );
 }
 
 fn add_snapshot(world: &World) {
     add_store(world);
-    create::<Backup>(
+    create::<DatabaseBackup>(
         world,
         Some(NAMESPACE),
-        &json!({"database": NAME, "volumeSnapshotClass": "local"}),
+        &json!({"databaseName": NAME, "method": "VolumeSnapshot", "volumeSnapshotClassName": "local"}),
     );
 }
 
 fn add_schedule(world: &World) {
     add_store(world);
     world.edit(|it| {
-        it.spec.backup = from(json!({"store": "it", "schedule": "0 2 * * *", "logArchive": true}));
+        it.spec.backup =
+            from(json!({"storeName": "it", "schedule": "0 2 * * *", "logArchive": true}));
     });
 }
 
@@ -373,7 +375,7 @@ async fn of_a_running_database() {
 #[tokio::test(start_paused = true)]
 async fn of_accounts() {
     check(&[
-        ("PATCH /accounts/", add_account, ACCOUNT),
+        ("PATCH /databaseaccounts/", add_account, ACCOUNT),
         ("PATCH /secrets/orders-cluster", add_account, ACCOUNT),
         ("POST /secrets", add_account, ACCOUNT),
     ])
@@ -387,7 +389,7 @@ async fn of_backups() {
         ("POST /backlot-system/pods", add_backup, BACKUP),
         ("POST /backlot-system/secrets", add_backup, BACKUP),
         ("POST /volumesnapshots", add_snapshot, BACKUP),
-        ("POST /backups", add_schedule, DATABASE),
+        ("POST /databasebackups", add_schedule, DATABASE),
         ("POST /backlot-system/pods", add_schedule, DATABASE),
     ])
     .await;
@@ -406,12 +408,12 @@ async fn of_other_kinds() {
         (
             "PUT /databases/orders/status",
             add_restart,
-            "namespaces/default/operations/it",
+            "namespaces/default/databaseoperations/it",
         ),
         (
             "PATCH /secrets",
             add_link,
-            "namespaces/default/linkhalves/orders",
+            "namespaces/default/localdatabaselinks/orders",
         ),
     ])
     .await;
@@ -436,7 +438,13 @@ async fn a_rejection_survives_a_restart_and_blocks_neither_routes_nor_backups() 
     bench.steps(4).await;
     let slice: EndpointSlice = bench.world.server.get(NAMESPACE, NAME).unwrap();
     assert_eq!(slice.endpoints.len(), 1);
-    assert!(!bench.world.server.list::<Backup>(NAMESPACE).is_empty());
+    assert!(
+        !bench
+            .world
+            .server
+            .list::<DatabaseBackup>(NAMESPACE)
+            .is_empty()
+    );
 
     bench.world.restart_operator();
     bench.reject("POST /poddisruptionbudgets");

@@ -111,8 +111,8 @@ async fn members_that_a_new_operator_has_not_heard_of_yet_are_not_unhealthy() {
 #[tokio::test(start_paused = true)]
 async fn an_edit_is_settled_when_every_member_has_taken_it_up_whoever_leads() {
     let edits = [
-        json!({"class": "fake", "members": 3, "config": {"greeting": "hi"}}),
-        json!({"class": "fake", "members": 3, "durability": "Async"}),
+        json!({"className": "fake", "members": 3, "config": {"greeting": "hi"}}),
+        json!({"className": "fake", "members": 3, "durability": "Async"}),
     ];
     for edit in edits {
         for takes_over in [false, true] {

@@ -295,7 +295,7 @@ pub struct Usage {
     pub size: u64,
     /// All that it has, which changes only when it grows.
     pub whole: u64,
-    /// The highest of 80, 90 and 95 of 100 that it has reached.
+    /// The highest mark reached, in percent: 80, 90, 95 or the auto-grow threshold.
     pub step: Option<u8>,
 }
 

@@ -33,7 +33,7 @@ pub async fn measure(pilot: Rc<Pilot>) {
             };
             let before = pilot.state.borrow().usage.get(&volume.name).copied();
             let before = before.unwrap_or_default();
-            let step = reached(used, size, before.step);
+            let step = reached(used, size, before.step, auto_grow_percent(&pilot));
             let usage = Usage {
                 used,
                 size,
@@ -101,13 +101,21 @@ fn look(path: &Path) -> std::io::Result<(u64, u64, u64)> {
     ))
 }
 
-fn reached(used: u64, size: u64, before: Option<u8>) -> Option<u8> {
+fn auto_grow_percent(pilot: &Pilot) -> Option<u8> {
+    pilot.state.borrow().view.as_ref()?.view.auto_grow_percent
+}
+
+fn reached(used: u64, size: u64, before: Option<u8>, threshold: Option<u8>) -> Option<u8> {
     let has_reached = |step: &u8| {
         let stays = before >= Some(*step);
-        let least = if stays { step - BACK } else { *step };
+        let least = if stays {
+            step.saturating_sub(BACK)
+        } else {
+            *step
+        };
         size > 0 && used.saturating_mul(100) >= size.saturating_mul(least.into())
     };
-    STEPS.into_iter().find(has_reached)
+    STEPS.into_iter().chain(threshold).filter(has_reached).max()
 }
 
 #[cfg(test)]
@@ -119,10 +127,21 @@ mod tests {
         let mut step = None;
         let mut told = vec![];
         for used in [10, 79, 80, 79, 80, 78, 77, 96, 93, 92, 88, 87, 0] {
-            step = reached(used, 100, step);
+            step = reached(used, 100, step, None);
             told.push(step.unwrap_or(0));
         }
         assert_eq!(told, [0, 0, 80, 80, 80, 80, 0, 95, 95, 90, 90, 80, 0]);
-        assert_eq!(reached(0, 0, None), None);
+        assert_eq!(reached(0, 0, None, None), None);
+    }
+
+    #[test]
+    fn the_auto_grow_threshold_is_reported_as_soon_as_it_is_reached() {
+        for threshold in 50..=95 {
+            let mark = Some(threshold);
+            let below = reached(u64::from(threshold) - 1, 100, None, mark);
+            assert!(below < mark);
+            assert_eq!(reached(threshold.into(), 100, below, mark), mark);
+            assert_eq!(reached(99, 100, mark, mark), Some(95));
+        }
     }
 }

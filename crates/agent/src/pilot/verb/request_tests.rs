@@ -41,6 +41,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         cluster_name: "m".to_owned(),
         namespace: None,
         hang_timeout_seconds: None,
+        auto_grow_percent: None,
         log_archive: false,
         restoring: false,
         tls: None,

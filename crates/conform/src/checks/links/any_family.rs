@@ -6,9 +6,11 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::Reason;
-use backlot_api::link::{LinkHalf, Phase};
+use backlot_api::labels::PROMOTE;
+use backlot_api::link::{LocalDatabaseLink, Phase};
 use backlot_standard::layout::RUN_DIR;
 use backlot_standard::link::{DIRECTORY, PASSWORD};
+use kube::ResourceExt as _;
 
 use crate::kit::Kit;
 use crate::pair::Pair;
@@ -85,10 +87,16 @@ pub(super) fn password_unseen(pair: &mut Pair, work: fn(&mut Pair) -> Result<()>
     Ok(())
 }
 
-/// Deletes the half of the one that is fenced, which then has its records and takes more.
+/// Promotes the fenced Database, then checks that it has its records and accepts writes.
 pub(super) fn release(pair: &mut Pair) -> Result<()> {
     let server = &pair.mirror.world.server;
-    server.delete::<LinkHalf>(NAMESPACE, pair.mirror.name, None)?;
+    let local_link = server.get::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name);
+    let link_uid = local_link.context("no LocalDatabaseLink")?.spec.link_uid;
+    pair.mirror.edit(|it| {
+        it.annotations_mut()
+            .insert(PROMOTE.to_owned(), link_uid.clone());
+    })?;
+    server.delete::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name, None)?;
     pair.wait("its half is gone", || pair.mirror.half().is_none())?;
     // Nothing tells when its members have heard, and a client may give up at the first refusal.
     pair.wait("the released one takes writes", || {

@@ -74,7 +74,7 @@ fn strand(pair: &mut Pair) -> Result<()> {
     pair.wait(
         "the target, which is cut off, ceases to say Replicating",
         || {
-            let flow = pair.mirror.half().and_then(|it| it.flow);
+            let flow = pair.mirror.half().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != Flow::Replicating) && pair.is("Ready", "False")
         },
     )?;

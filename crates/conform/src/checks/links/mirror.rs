@@ -125,7 +125,7 @@ fn strand(pair: &mut Pair) -> Result<()> {
     pair.wait(
         "the mirror, which is cut off, ceases to say Replicating",
         || {
-            let flow = pair.mirror.half().and_then(|it| it.flow);
+            let flow = pair.mirror.half().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != Flow::Replicating) && pair.is("Ready", "False")
         },
     )?;
@@ -183,7 +183,10 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
     pair.writer.grant(false, &[])?;
     strand(pair)?;
     pair.turn(arrived);
-    pair.edit(|spec, consent| (spec.writer, spec.force) = (pair.writer.side(), consent))?;
+    pair.edit(|spec, confirmation| {
+        spec.writer = pair.writer.side();
+        spec.force_failover = confirmation;
+    })?;
     pair.writer.wait_role(LinkRole::Writer)?;
     pair.writer.write_more().context("on the forced writer")?;
     pair.mirror.wait_role(LinkRole::Fenced)?;
@@ -198,7 +201,7 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
 }
 
 fn reseed(pair: &mut Pair) -> Result<()> {
-    pair.edit(|spec, consent| spec.reseed = consent)?;
+    pair.edit(|spec, confirmation| spec.reseed = confirmation)?;
     goes_on(pair).context("after spec.reseed")
 }
 

@@ -1,12 +1,12 @@
-//! What a person tells a Rollout, on the command line or on the page.
+//! What a person tells a DatabaseRollout, on the command line or on the page.
 
+use backlot_api::DatabaseRollout;
 use backlot_api::Reason;
-use backlot_api::Rollout;
-use backlot_api::rollout::RolloutSpec;
+use backlot_api::rollout::DatabaseRolloutSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// An order; each is an edit of the Rollout's spec.
+/// An order; each is an edit of the DatabaseRollout's spec.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "order", rename_all = "camelCase")]
 pub enum Order {
@@ -29,12 +29,12 @@ pub enum Order {
 
 impl Order {
     /// Why it would not do what the person means.
-    pub fn objection(&self, rollout: &Rollout) -> Option<String> {
+    pub fn objection(&self, rollout: &DatabaseRollout) -> Option<String> {
         let Self::Skip { place } = self else {
             return None;
         };
         let status = rollout.status.as_ref()?;
-        let only_this = RolloutSpec {
+        let only_this = DatabaseRolloutSpec {
             skip: vec![place.clone()],
             ..rollout.spec.clone()
         };
@@ -45,17 +45,20 @@ impl Order {
                 .iter()
                 .any(|it| it.reason == Reason::InvalidRollout);
         let is_known = is_awaited || status.targets.iter().any(|it| only_this.skips(&it.address));
-        (!is_known).then(|| format!("this Rollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
+        (!is_known).then(|| format!("this DatabaseRollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
     }
 
-    /// As a merge patch of this Rollout.
-    pub fn patch(&self, rollout: &Rollout) -> Value {
+    /// As a merge patch of this DatabaseRollout.
+    pub fn patch(&self, rollout: &DatabaseRollout) -> Value {
         let spec = &rollout.spec;
         match self {
             Self::Pause => json!({"spec": {"paused": true}}),
             Self::Resume => json!({"spec": {"paused": false}}),
             Self::Promote => json!({"spec": {"canaries": {"pauseAfter": false}}}),
-            Self::Retry => json!({"spec": {"retry": spec.retry + 1}}),
+            Self::Retry => {
+                let state = json!([rollout.metadata.generation, spec.retry_request_id]);
+                json!({"spec": {"retryRequestId": crate::gates::hash(&state)}})
+            }
             Self::Rollback => json!({"spec": {"rollback": true, "paused": false}}),
             // The list is written whole, and must not lose what somebody else adds meanwhile.
             Self::Skip { place } => json!({

@@ -1,9 +1,9 @@
-//! What a Rollout writes into a spec, on its way there and back.
+//! What a DatabaseRollout writes into a spec, on its way there and back.
 
 use std::collections::BTreeMap;
 
 use backlot_api::fleet::FleetDatabase;
-use backlot_api::rollout::{Before, RolloutSpec, Target};
+use backlot_api::rollout::{Before, DatabaseRolloutSpec, Target};
 use backlot_api::{Database, DatabaseClass, Scalar, labels};
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ pub struct Values {
 
 impl Values {
     /// What a target is to have.
-    pub fn goal(spec: &RolloutSpec, target: &Target) -> Self {
+    pub fn goal(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         match target.before.as_ref().filter(|_| spec.rollback) {
             Some(before) => Self::of(spec, before),
             None => Self::changed(spec, target),
@@ -28,7 +28,7 @@ impl Values {
     }
 
     /// What the change gives it.
-    pub(super) fn changed(spec: &RolloutSpec, target: &Target) -> Self {
+    pub(super) fn changed(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         let config = spec.change.config.iter();
         Self {
             version: target.version.clone(),
@@ -38,7 +38,7 @@ impl Values {
         }
     }
 
-    pub(super) fn of(spec: &RolloutSpec, before: &Before) -> Self {
+    pub(super) fn of(spec: &DatabaseRolloutSpec, before: &Before) -> Self {
         let keys = spec.change.config.keys();
         Self {
             version: before.version.clone(),
@@ -79,19 +79,16 @@ impl Values {
 
     /// Why they would not reach all members of a Database.
     pub fn overridden_in(&self, database: &Database) -> Option<String> {
-        database
-            .spec
-            .components
-            .iter()
-            .find_map(|(name, component)| {
-                let key = component
-                    .config
-                    .keys()
-                    .find(|key| self.config.contains_key(*key))?;
-                Some(format!(
-                    "spec.components.{name}.config.{key} overrides the setting"
-                ))
-            })
+        database.spec.components.iter().find_map(|component| {
+            let name = &component.name;
+            let key = component
+                .config
+                .keys()
+                .find(|key| self.config.contains_key(*key))?;
+            Some(format!(
+                "spec.components[{name}].config.{key} overrides the setting"
+            ))
+        })
     }
 
     /// As a merge patch (RFC 7386) of a Database.
@@ -144,7 +141,7 @@ pub fn version_with(class: &DatabaseClass, image: &str) -> Option<String> {
 }
 
 /// Where a spec has other values than the change gave it, those are what a rollback leaves it with.
-pub fn keep_what_others_set(spec: &RolloutSpec, target: &mut Target, present: &Before) {
+pub fn keep_what_others_set(spec: &DatabaseRolloutSpec, target: &mut Target, present: &Before) {
     let changed = Values::changed(spec, target);
     let Some(before) = target.before.as_mut().filter(|_| spec.rollback) else {
         return;

@@ -1,22 +1,22 @@
-//! What a Rollout waits for, as lists of checks. The reason that decides is the reason that is shown.
+//! What a DatabaseRollout waits for, as lists of checks. The reason that decides is the reason that is shown.
 
 use backlot_api::Reason;
-use backlot_api::rollout::{Hold, Phase, RolloutStatus, Target};
+use backlot_api::rollout::{DatabaseRolloutStatus, Hold, Phase, Target, selects_everything};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::scene::Scene;
 use super::wave::{canaries_missing, may_be_canary};
 use crate::reason::{Activity, counted, paused, stuck, working};
 
-type Gate = fn(&Scene<'_>, &RolloutStatus) -> Option<Activity>;
+type Gate = fn(&Scene<'_>, &DatabaseRolloutStatus) -> Option<Activity>;
 
 /// Why no spec is edited now.
-pub(super) fn against_edits(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+pub(super) fn against_edits(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     first(&[has_failed, is_paused, window_is_closed], scene, status)
 }
 
 /// Why no wave begins.
-pub(super) fn against_wave(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+pub(super) fn against_wave(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     first(
         &[is_at_work, is_in_doubt, soaks, awaits_promotion],
         scene,
@@ -25,7 +25,10 @@ pub(super) fn against_wave(scene: &Scene<'_>, status: &RolloutStatus) -> Option<
 }
 
 /// Why it is not complete although no wave has begun.
-pub(super) fn against_completion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+pub(super) fn against_completion(
+    scene: &Scene<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
     first(
         &[
             some_are_left,
@@ -39,22 +42,22 @@ pub(super) fn against_completion(scene: &Scene<'_>, status: &RolloutStatus) -> O
 }
 
 /// Keeps the time since which all is quiet and well. Time in which the hub saw none of those that are done does not count.
-pub(super) fn note_soak(scene: &Scene<'_>, status: &mut RolloutStatus) {
+pub(super) fn note_soak(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
     let is_quiet = first(&[has_failed, is_at_work, is_in_doubt], scene, status).is_none();
     let done = scene.in_phase(status, Phase::Done);
     let seen_since = done
         .filter_map(|it| *scene.fleet.sites.get(&it.address.site)?)
         .min();
     let since = status
-        .soaking_since
+        .soak_start_time
         .as_ref()
         .map_or(scene.fleet.now, |it| it.0);
-    status.soaking_since = seen_since
+    status.soak_start_time = seen_since
         .filter(|_| is_quiet)
         .map(|seen| Time(since.max(seen)));
 }
 
-fn first(gates: &[Gate], scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn first(gates: &[Gate], scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     gates.iter().find_map(|gate| gate(scene, status))
 }
 
@@ -66,7 +69,7 @@ fn why(target: &Target) -> String {
     )
 }
 
-fn has_failed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn has_failed(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let why = why(scene.in_phase(status, Phase::Failed).next()?);
     let ways = if scene.spec.rollback {
         "Retry, or skip it"
@@ -79,14 +82,14 @@ fn has_failed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     ))
 }
 
-fn is_paused(scene: &Scene<'_>, _: &RolloutStatus) -> Option<Activity> {
+fn is_paused(scene: &Scene<'_>, _: &DatabaseRolloutStatus) -> Option<Activity> {
     scene
         .spec
         .paused
         .then(|| paused(Reason::Paused, "spec.paused is set"))
 }
 
-fn window_is_closed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn window_is_closed(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let opens = scene.closed_until?;
     some_are_left(scene, status)?;
     Some(paused(
@@ -95,7 +98,7 @@ fn window_is_closed(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activit
     ))
 }
 
-fn is_at_work(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn is_at_work(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let mut all = scene
         .in_phase(status, Phase::Updating)
         .filter(|it| it.hold.is_none());
@@ -116,20 +119,22 @@ fn is_at_work(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
 
 /// One that was changed is not well; or it is a canary, and nobody knows. Of the others one that waits, or whose site is
 /// away, holds nobody up.
-fn is_in_doubt(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn is_in_doubt(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let changed = scene
         .in_phase(status, Phase::Done)
         .chain(scene.in_phase(status, Phase::Updating));
     let mut held = changed.filter(|it| it.hold.is_some());
     let are_canaries = is_at_canaries(scene, status);
     let doubted = held.find(|it| {
-        are_canaries || it.hold == Some(Hold::Unwell) || it.retried && it.phase == Phase::Updating
+        are_canaries
+            || it.hold == Some(Hold::Unhealthy)
+            || it.retried && it.phase == Phase::Updating
     })?;
     Some(working(Reason::Blocked, why(doubted)))
 }
 
 /// Whether none but canaries have had their turn.
-fn is_at_canaries(scene: &Scene<'_>, status: &RolloutStatus) -> bool {
+fn is_at_canaries(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> bool {
     let begun = status
         .targets
         .iter()
@@ -137,9 +142,9 @@ fn is_at_canaries(scene: &Scene<'_>, status: &RolloutStatus) -> bool {
     !scene.spec.rollback && begun.count() <= scene.spec.canaries.count
 }
 
-fn soaks(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn soaks(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let until = status
-        .soaking_since
+        .soak_start_time
         .as_ref()?
         .0
         .checked_add(scene.soak)
@@ -148,7 +153,7 @@ fn soaks(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
     (until > scene.fleet.now).then(|| working(Reason::Soaking, what))
 }
 
-fn awaits_promotion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn awaits_promotion(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     scene.in_phase(status, Phase::Pending).next()?;
     let waits = scene.spec.canaries.pause_after
         && !scene.spec.rollback
@@ -156,7 +161,7 @@ fn awaits_promotion(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activit
     waits.then(|| paused(Reason::CanariesDone, "the others wait until you promote it"))
 }
 
-fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn some_are_left(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let phases = [Phase::Updating, Phase::Refused, Phase::Pending];
     let left: Vec<_> = phases
         .into_iter()
@@ -164,8 +169,8 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
         .collect();
     let first = left.iter().min_by_key(|it| it.message.is_none())?;
     let count = counted(left.len(), "is left", "are left");
-    let lacks_canary =
-        canaries_missing(scene, status) > 0 && !scene.spec.canaries.match_labels.is_empty();
+    let lacks_canary = canaries_missing(scene, status) > 0
+        && !selects_everything(&scene.spec.canaries.label_selector);
     let mut next = left
         .iter()
         .filter(|it| !lacks_canary || may_be_canary(scene, it));
@@ -175,7 +180,7 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
         } else if lacks_canary {
             working(
                 Reason::Blocked,
-                format!("{count}, and none with spec.canaries.matchLabels can begin"),
+                format!("{count}, and none with spec.canaries.labelSelector can begin"),
             )
         } else {
             working(Reason::Blocked, format!("{count}; {}", why(first)))
@@ -183,14 +188,14 @@ fn some_are_left(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> 
     )
 }
 
-fn some_are_unseen(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn some_are_unseen(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let unseen = scene
         .in_phase(status, Phase::Done)
         .find(|it| it.hold == Some(Hold::SiteUnreachable))?;
     Some(working(Reason::Blocked, why(unseen)))
 }
 
-fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
+fn site_is_awaited(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let site = scene.awaited_sites(status).pop()?;
     let state = if scene.fleet.sites.contains_key(&site) {
         "is away"
@@ -204,8 +209,7 @@ fn site_is_awaited(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity
 }
 
 /// Complete would read as "all are patched" after a typing mistake.
-fn nothing_is_selected(scene: &Scene<'_>, status: &RolloutStatus) -> Option<Activity> {
-    let why =
-        "spec.selector matches no Database; see kubectl backlot fleet, and create the Rollout anew";
+fn nothing_is_selected(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let why = "spec.selector matches no Database; see kubectl backlot fleet, and create the DatabaseRollout anew";
     (status.targets.is_empty() && !scene.spec.rollback).then(|| stuck(Reason::NothingSelected, why))
 }

@@ -28,7 +28,7 @@ use crate::reason::NEEDS_A_PERSON;
 const GRACE: SignedDuration = SignedDuration::from_mins(2);
 /// How often one that is done may fall ill, however briefly.
 const MOST_RELAPSES: u8 = 2;
-const OVERWRITTEN: &str = "somebody, or another Rollout, has taken the edit back; if a tool keeps this spec, change it there";
+const OVERWRITTEN: &str = "somebody, or another DatabaseRollout, has taken the edit back; if a tool keeps this spec, change it there";
 
 /// `may_edit` is whether the hub edits any spec now.
 pub(super) fn judge(scene: &Scene<'_>, target: &mut Target, may_edit: bool) {
@@ -44,7 +44,7 @@ pub(super) fn judge(scene: &Scene<'_>, target: &mut Target, may_edit: bool) {
     if database.state().truncated {
         let hold = target
             .hold
-            .filter(|it| *it == Hold::Unwell)
+            .filter(|it| *it == Hold::Unhealthy)
             .unwrap_or(Hold::Waiting);
         return target.hold_for(hold, &database.state().summary);
     }
@@ -64,8 +64,8 @@ pub(super) fn judge(scene: &Scene<'_>, target: &mut Target, may_edit: bool) {
 }
 
 fn away(target: &mut Target) {
-    if target.hold == Some(Hold::Unwell) {
-        target.hold_for(Hold::Unwell, "it was not well when its site went away");
+    if target.hold == Some(Hold::Unhealthy) {
+        target.hold_for(Hold::Unhealthy, "it was not well when its site went away");
     } else if target.phase != Phase::Refused {
         target.hold_for(Hold::SiteUnreachable, "its site is away");
     }
@@ -74,7 +74,7 @@ fn away(target: &mut Target) {
 fn pending(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
     target.enter(Phase::Pending);
     let is_selected =
-        scene.may_be_below(database) && has_labels(database, &scene.spec.selector.match_labels);
+        scene.may_be_below(database) && has_labels(database, &scene.spec.selector.label_selector);
     if target.before.is_none() && !is_selected {
         target.end(
             Phase::Unchanged,
@@ -94,7 +94,7 @@ fn why_not_now(scene: &Scene<'_>, database: &FleetDatabase) -> Option<String> {
     if health != Health::Ready {
         return Some(format!("it is {health}, and must be Ready first"));
     }
-    let opens = gates::opens(database.spec.window.as_ref()?, scene.fleet.now).ok()?;
+    let opens = gates::opens(database.spec.maintenance_window.as_ref()?, scene.fleet.now).ok()?;
     (opens > scene.fleet.now).then(|| format!("its maintenance window opens at {opens}"))
 }
 
@@ -144,7 +144,7 @@ fn updating(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
             target.end(Phase::Failed, &state.summary);
         }
         Health::Unavailable
-        | Health::Away
+        | Health::Unreachable
         | Health::Unknown
         | Health::Degraded
         | Health::Progressing => {
@@ -167,7 +167,7 @@ fn is_stuck(scene: &Scene<'_>, target: &Target, database: &FleetDatabase) -> boo
         .condition("Degraded")
         .filter(|it| it.status == "True" && has_reason(it, &NEEDS_A_PERSON));
     let since = obstacle
-        .zip(target.since.as_ref())
+        .zip(target.last_transition_time.as_ref())
         .map(|(it, turn)| it.last_transition_time.0.max(turn.0));
     since.is_some_and(|since| scene.fleet.now.duration_since(since) > GRACE)
 }
@@ -190,7 +190,7 @@ fn done(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
         unwell(scene, target, harm);
     } else if ![Health::Refused, Health::Unknown, Health::Stopped].contains(&health) {
         target.enter(Phase::Done);
-    } else if target.hold != Some(Hold::Unwell) {
+    } else if target.hold != Some(Hold::Unhealthy) {
         target.hold_for(
             Hold::Waiting,
             &format!("it is {health}, so nobody can tell how it fares"),
@@ -199,11 +199,11 @@ fn done(scene: &Scene<'_>, target: &mut Target, database: &FleetDatabase) {
 }
 
 fn unwell(scene: &Scene<'_>, target: &mut Target, harm: &str) {
-    if target.hold != Some(Hold::Unwell) {
-        target.hold_for(Hold::Unwell, "it is not as well as before");
-        target.relapses = Some(target.relapses.unwrap_or(0).saturating_add(1));
+    if target.hold != Some(Hold::Unhealthy) {
+        target.hold_for(Hold::Unhealthy, "it is not as well as before");
+        target.unhealthy_count = Some(target.unhealthy_count.unwrap_or(0).saturating_add(1));
     }
-    if target.relapses > Some(MOST_RELAPSES) {
+    if target.unhealthy_count > Some(MOST_RELAPSES) {
         target.end(
             Phase::Failed,
             &format!("it falls ill again and again: {harm}"),
@@ -232,5 +232,5 @@ fn harm<'a>(target: &Target, database: &'a FleetDatabase) -> Option<&'a str> {
 /// Starts the target's clock unless it runs, and reads it.
 fn run_clock(scene: &Scene<'_>, target: &mut Target) -> SignedDuration {
     let now = scene.fleet.now;
-    now.duration_since(target.since.get_or_insert(Time(now)).0)
+    now.duration_since(target.last_transition_time.get_or_insert(Time(now)).0)
 }

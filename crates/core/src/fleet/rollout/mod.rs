@@ -1,4 +1,4 @@
-//! One step of a Rollout: choose its Databases, judge those that were changed, begin a wave if nothing speaks against it.
+//! One step of a DatabaseRollout: choose its Databases, judge those that were changed, begin a wave if nothing speaks against it.
 //!
 //! Invariants: an [`Edit`] is made only after the status of its [`Step`] is stored, and only to the very spec for which it
 //! was planned, so it is harmless when it comes twice or late. Nothing is concluded from a site that is away.
@@ -13,8 +13,8 @@ mod wave;
 
 use backlot_api::Reason;
 use backlot_api::fleet::Address;
-use backlot_api::rollout::{Phase, RolloutStatus, Target};
-use backlot_api::{Rollout, labels};
+use backlot_api::rollout::{DatabaseRolloutStatus, Phase, Target};
+use backlot_api::{DatabaseRollout, labels};
 use kube::ResourceExt as _;
 
 pub use command::Order;
@@ -24,15 +24,15 @@ pub use scene::{DryRun, Fleet};
 use crate::reason::{Activity, stuck};
 use scene::{Scene, has_labels};
 
-/// Most Databases of one Rollout: its status must fit into one object.
+/// Most Databases of one DatabaseRollout: its status must fit into one object.
 const MOST_TARGETS: usize = 1500;
-const HARMED_EARLIER: &str = "it is not well, and an earlier Rollout of this name has edited it; what it had before is not known";
+const HARMED_EARLIER: &str = "it is not well, and an earlier DatabaseRollout of this name has edited it; what it had before is not known";
 
 /// What is to be done next.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
     /// What is stored first.
-    pub status: RolloutStatus,
+    pub status: DatabaseRolloutStatus,
     /// Databases whose turn would come, if a dry run of their edit were in [`Fleet::dry_runs`].
     pub wanted_dry_runs: Vec<Target>,
     /// What is written to sites afterwards.
@@ -40,12 +40,12 @@ pub struct Step {
 }
 
 /// Whether nothing is done for it any more, unless somebody asks for a rollback.
-pub fn is_over(rollout: &Rollout) -> bool {
+pub fn is_over(rollout: &DatabaseRollout) -> bool {
     // One that is skipped no more can still be rolled back.
     let is_due = |it: &Target| {
         rollout.spec.rollback && it.phase == Phase::Pending && !rollout.spec.skips(&it.address)
     };
-    let is_complete = |it: &RolloutStatus| {
+    let is_complete = |it: &DatabaseRolloutStatus| {
         it.is("Complete")
             && it.rolling_back == rollout.spec.rollback
             && !it.targets.iter().any(is_due)
@@ -55,7 +55,7 @@ pub fn is_over(rollout: &Rollout) -> bool {
 }
 
 /// The next step of one that is not over.
-pub fn step(rollout: &Rollout, fleet: &Fleet) -> Step {
+pub fn step(rollout: &DatabaseRollout, fleet: &Fleet) -> Step {
     let mut step = Step {
         status: rollout.status.clone().unwrap_or_default(),
         ..Step::default()
@@ -98,7 +98,7 @@ impl Step {
     }
 }
 
-/// Of one that an earlier Rollout has harmed there is nothing to give back or try again: it must be mended, or skipped.
+/// Of one that an earlier DatabaseRollout has harmed there is nothing to give back or try again: it must be mended, or skipped.
 fn stays_failed(scene: &Scene<'_>, target: &Target) -> bool {
     let is_harmed = scene
         .database(target)
@@ -108,7 +108,7 @@ fn stays_failed(scene: &Scene<'_>, target: &Target) -> bool {
         && (is_harmed || !scene.fleet.is_connected(&target.address.site))
 }
 
-fn turn_back(scene: &Scene<'_>, status: &mut RolloutStatus) {
+fn turn_back(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
     if scene.spec.rollback && !status.rolling_back {
         for target in status
             .targets
@@ -127,10 +127,12 @@ fn turn_back(scene: &Scene<'_>, status: &mut RolloutStatus) {
     status.rolling_back = scene.spec.rollback;
 }
 
-fn retry(scene: &Scene<'_>, status: &mut RolloutStatus) {
-    if std::mem::replace(&mut status.observed_retry, scene.spec.retry) == scene.spec.retry {
+fn retry(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
+    let request_id = &scene.spec.retry_request_id;
+    if request_id.is_none() || *request_id == status.observed_retry_request_id {
         return;
     }
+    status.observed_retry_request_id.clone_from(request_id);
     for target in status.targets.iter_mut().filter(|it| {
         [Phase::Failed, Phase::Refused].contains(&it.phase) && !stays_failed(scene, it)
     }) {
@@ -150,12 +152,12 @@ fn retry(scene: &Scene<'_>, status: &mut RolloutStatus) {
             });
             target.wave = None;
         }
-        target.relapses = None;
+        target.unhealthy_count = None;
     }
 }
 
 /// Adds the Databases of sites that answer for the first time.
-fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> {
+fn enrol(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) -> Result<(), Activity> {
     let selector = &scene.spec.selector;
     let fleet = scene.fleet;
     let mut sites = scene.awaited_sites(status);
@@ -166,8 +168,8 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
     };
     let chosen = fleet.databases.iter().filter(|(address, database)| {
         is_there(address)
-            && database.spec.class == selector.class
-            && (database.state().truncated || has_labels(database, &selector.match_labels))
+            && database.spec.class_name == selector.class_name
+            && (database.state().truncated || has_labels(database, &selector.label_selector))
             && !database.labels().contains_key(labels::VERIFIES)
             && (scene.may_be_below(database) || scene.was_harmed_earlier(database))
     });
@@ -188,7 +190,7 @@ fn enrol(scene: &Scene<'_>, status: &mut RolloutStatus) -> Result<(), Activity> 
     }
     if status.targets.len() + targets.len() > MOST_TARGETS {
         let why = format!(
-            "spec.selector: more than {MOST_TARGETS} Databases. Skip a site or a namespace, and give it a Rollout of its own"
+            "spec.selector: more than {MOST_TARGETS} Databases. Skip a site or a namespace, and give it a DatabaseRollout of its own"
         );
         return Err(stuck(Reason::InvalidRollout, why));
     }

@@ -1,14 +1,16 @@
-//! What a step of a Rollout may use: the fleet as it is known, and the spec, parsed.
+//! What a step of a DatabaseRollout may use: the fleet as it is known, and the spec, parsed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backlot_api::Reason;
 use backlot_api::fleet::{Address, FleetDatabase, Health};
-use backlot_api::rollout::{Before, Phase, RolloutSpec, RolloutStatus, Target};
-use backlot_api::{Rollout, labels};
+use backlot_api::rollout::{Before, DatabaseRolloutSpec, DatabaseRolloutStatus, Phase, Target};
+use backlot_api::{DatabaseRollout, labels};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
+use kube::core::{Selector, SelectorExt as _};
 
 use super::edit::{Edit, Values};
 use crate::fleet::query::Filter;
@@ -53,8 +55,8 @@ impl Fleet {
 }
 
 pub(super) struct Scene<'a> {
-    rollout: &'a Rollout,
-    pub spec: &'a RolloutSpec,
+    rollout: &'a DatabaseRollout,
+    pub spec: &'a DatabaseRolloutSpec,
     pub fleet: &'a Fleet,
     pub soak: SignedDuration,
     pub timeout: SignedDuration,
@@ -63,7 +65,7 @@ pub(super) struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    pub fn new(rollout: &'a Rollout, fleet: &'a Fleet) -> Result<Self, Activity> {
+    pub fn new(rollout: &'a DatabaseRollout, fleet: &'a Fleet) -> Result<Self, Activity> {
         let spec = &rollout.spec;
         let refused = |field: &'static str| {
             move |why| stuck(Reason::InvalidRollout, format!("spec.{field}{why}"))
@@ -71,7 +73,10 @@ impl<'a> Scene<'a> {
         let soak = calendar::duration(&spec.soak, "0s", "30d").map_err(refused("soak: "))?;
         let timeout =
             calendar::duration(&spec.timeout, "10s", "30d").map_err(refused("timeout: "))?;
-        let opens = spec.window.as_ref().map(|it| gates::opens(it, fleet.now));
+        let opens = spec
+            .maintenance_window
+            .as_ref()
+            .map(|it| gates::opens(it, fleet.now));
         let opens = opens.transpose().map_err(refused(""))?;
         Ok(Self {
             rollout,
@@ -95,7 +100,7 @@ impl<'a> Scene<'a> {
     /// Targets in this phase that are not skipped.
     pub fn in_phase<'s>(
         &'s self,
-        status: &'s RolloutStatus,
+        status: &'s DatabaseRolloutStatus,
         phase: Phase,
     ) -> impl Iterator<Item = &'s Target> {
         status
@@ -116,18 +121,18 @@ impl<'a> Scene<'a> {
             .is_some_and(|it| Values::goal(self.spec, target).are_in(it))
     }
 
-    /// Whether `spec.selector.below` holds, or the version is not known yet.
+    /// Whether `spec.selector.versionBelow` holds, or the version is not known yet.
     pub fn may_be_below(&self, database: &FleetDatabase) -> bool {
         let below = self
             .spec
             .selector
-            .below
+            .version_below
             .as_ref()
             .and_then(|it| it.parse().ok());
         below.is_none_or(|it| Filter::Below(it).matches(database, self.fleet.now))
     }
 
-    /// A Rollout that is restored without its status must not try its change on the next canary.
+    /// A DatabaseRollout that is restored without its status must not try its change on the next canary.
     pub fn was_harmed_earlier(&self, database: &FleetDatabase) -> bool {
         let editor = database
             .annotations()
@@ -138,7 +143,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Sites whose Databases are still to be chosen.
-    pub fn awaited_sites(&self, status: &RolloutStatus) -> Vec<String> {
+    pub fn awaited_sites(&self, status: &DatabaseRolloutStatus) -> Vec<String> {
         let mut sites = self.spec.selector.sites.clone();
         if sites.is_empty() {
             sites.extend(self.fleet.sites.keys().cloned());
@@ -173,8 +178,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-pub(super) fn has_labels(database: &FleetDatabase, wanted: &BTreeMap<String, String>) -> bool {
-    wanted
-        .iter()
-        .all(|(key, value)| database.labels().get(key) == Some(value))
+/// Whether the Database matches the selector. An invalid selector matches nothing.
+pub(super) fn has_labels(database: &FleetDatabase, selector: &LabelSelector) -> bool {
+    Selector::try_from(selector.clone()).is_ok_and(|it| it.matches(database.labels()))
 }

@@ -1,8 +1,8 @@
-//! What a Rollout's status tells people.
+//! What a DatabaseRollout's status tells people.
 
+use backlot_api::DatabaseRollout;
 use backlot_api::Reason;
-use backlot_api::Rollout;
-use backlot_api::rollout::{Phase, RolloutStatus};
+use backlot_api::rollout::{DatabaseRolloutStatus, Phase};
 use jiff::Timestamp;
 
 use crate::reason::{Activity, ActivityKind, truncate};
@@ -10,8 +10,8 @@ use crate::status::{conditions, verdict};
 
 /// Writes progress, summary and conditions; without an activity it is complete.
 pub(super) fn write(
-    rollout: &Rollout,
-    status: &mut RolloutStatus,
+    rollout: &DatabaseRollout,
+    status: &mut DatabaseRolloutStatus,
     activity: Option<Activity>,
     now: Timestamp,
 ) {

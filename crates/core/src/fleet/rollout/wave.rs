@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::rollout::{Before, Hold, Phase, RolloutStatus, Target};
+use backlot_api::rollout::{Before, DatabaseRolloutStatus, Hold, Phase, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::edit::{Values, keep_what_others_set};
@@ -39,7 +39,7 @@ impl Slots {
 }
 
 /// Begins a wave; answers whose dry runs are missing for a full one.
-pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target> {
+pub(super) fn begin(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) -> Vec<Target> {
     let mut slots = Slots::default();
     for target in scene.in_phase(status, Phase::Updating) {
         slots.take(limits(scene, target));
@@ -77,7 +77,7 @@ pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target
                 if target.phase != Phase::Updating {
                     continue;
                 }
-                (target.wave, status.wave, status.soaking_since) = (Some(wave), wave, None);
+                (target.wave, status.wave, status.soak_start_time) = (Some(wave), wave, None);
             }
         }
         places -= 1;
@@ -87,7 +87,7 @@ pub(super) fn begin(scene: &Scene<'_>, status: &mut RolloutStatus) -> Vec<Target
 }
 
 /// How many more canaries must be done before others begin. Where fewer can be one than are asked for, those are enough.
-pub(super) fn canaries_missing(scene: &Scene<'_>, status: &RolloutStatus) -> usize {
+pub(super) fn canaries_missing(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> usize {
     let done = scene.in_phase(status, Phase::Done).count();
     let mut left = scene
         .in_phase(status, Phase::Pending)
@@ -101,7 +101,7 @@ pub(super) fn canaries_missing(scene: &Scene<'_>, status: &RolloutStatus) -> usi
 pub(super) fn may_be_canary(scene: &Scene<'_>, target: &Target) -> bool {
     scene
         .database(target)
-        .is_none_or(|it| has_labels(it, &scene.spec.canaries.match_labels))
+        .is_none_or(|it| has_labels(it, &scene.spec.canaries.label_selector))
 }
 
 /// The limits that a target counts against.
@@ -161,5 +161,5 @@ fn accept(scene: &Scene<'_>, target: &mut Target, present: &Before) {
         return target.end(Phase::Unchanged, "it has that already");
     }
     target.enter(Phase::Updating);
-    target.since = Some(Time(scene.fleet.now));
+    target.last_transition_time = Some(Time(scene.fleet.now));
 }

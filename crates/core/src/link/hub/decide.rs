@@ -19,12 +19,12 @@ use super::scene::{Obstacle, Scene};
 /// Epochs that a forced decision skips. One site alone may know of it, and it must outrank what a hub that has forgotten it
 /// decides with the other.
 const FORCED_LEAP: u64 = 10;
-/// How long a consent waits until it can act.
-const CONSENT: SignedDuration = SignedDuration::from_mins(1);
+/// How long a confirmation token stays valid while its request cannot be carried out.
+const TOKEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Makes the next decision, if one is due, and pins who it is about.
 pub(super) fn decide(scene: &mut Scene<'_>) {
-    void_old_consent(scene);
+    expire_pending_token(scene);
     advance(scene);
     if !matches!(scene.decision.phase, Phase::Proposed | Phase::Ended)
         && scene.status.identities.is_empty()
@@ -35,19 +35,20 @@ pub(super) fn decide(scene: &mut Scene<'_>) {
     }
 }
 
-/// A consent is about the data as it was then. It must not lie in wait for a site that comes back, or for the next edit.
-fn void_old_consent(scene: &mut Scene<'_>) {
+/// A confirmation is about the data as it was then. It must not lie in wait for a site that comes back, or for the next edit.
+fn expire_pending_token(scene: &mut Scene<'_>) {
     let spec = &scene.link.spec;
-    let is_given = scene.is_consent(spec.force.as_ref()) || scene.is_consent(spec.reseed.as_ref());
+    let is_given = scene.is_confirmed(spec.force_failover.as_ref())
+        || scene.is_confirmed(spec.reseed.as_ref());
     let since = scene
         .status
-        .consent_waits_since
+        .confirmation_pending_time
         .take()
         .unwrap_or(Time(scene.now));
-    if is_given && scene.now.duration_since(since.0) > CONSENT {
-        scene.status.void_consents += 1;
+    if is_given && scene.now.duration_since(since.0) > TOKEN_TIMEOUT {
+        scene.status.expired_token_count += 1;
     } else if is_given {
-        scene.status.consent_waits_since = Some(since);
+        scene.status.confirmation_pending_time = Some(since);
     }
 }
 
@@ -56,12 +57,12 @@ fn advance(scene: &mut Scene<'_>) {
     let told = Side::BOTH.map(|it| scene.half(it).ok().map(|it| &it.spec));
     let epochs = told.iter().flatten().map(|it| it.decision.epoch);
     let newest = epochs.fold(scene.decision.epoch, u64::max);
-    if scene.is_consent(spec.force.as_ref()) && may_force(scene).is_ok() {
+    if scene.is_confirmed(spec.force_failover.as_ref()) && may_force(scene).is_ok() {
         scene.decision.epoch = newest.saturating_add(FORCED_LEAP - 1);
         return go(scene, spec.writer, Phase::Forced);
     }
     let (is_mirror, is_deleted) = (
-        spec.family == Family::Mirror,
+        spec.topology == Family::Mirror,
         scene.link.metadata.deletion_timestamp.is_some(),
     );
     // Where the writer never changes, nothing that a site knows can speak against the end.
@@ -104,7 +105,7 @@ fn advance(scene: &mut Scene<'_>) {
             );
         }
         Phase::Switching => conclude(scene),
-        _ if scene.is_consent(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
+        _ if scene.is_confirmed(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
             go(scene, writer, Phase::Seeding);
         }
         Phase::Seeding if scene.flowing().is_ok() => go(scene, writer, Phase::Mirroring),
@@ -116,13 +117,13 @@ fn advance(scene: &mut Scene<'_>) {
 }
 
 fn go(scene: &mut Scene<'_>, writer: Side, phase: Phase) {
-    scene.status.consent_waits_since = None;
+    scene.status.confirmation_pending_time = None;
     let epoch = scene.decision.epoch.saturating_add(1);
     scene.decision = Decision {
         epoch,
         writer,
         phase,
-        since: Time(scene.now),
+        start_time: Time(scene.now),
     };
 }
 
@@ -133,8 +134,8 @@ fn conclude(scene: &mut Scene<'_>) {
         .current(writer.other())
         .ok()
         .and_then(|it| it.reached.as_ref());
-    let timeout = SignedDuration::from_secs(spec.timeout_seconds.into());
-    let is_late = scene.now.duration_since(scene.decision.since.0) > timeout;
+    let timeout = SignedDuration::from_secs(spec.switchover_timeout_seconds.into());
+    let is_late = scene.now.duration_since(scene.decision.start_time.0) > timeout;
     if spec.writer != writer && reached.is_some() && reached == scene.token() {
         go(scene, writer.other(), Phase::Mirroring);
     } else if (spec.writer == writer || is_late && !scene.may_be_released(writer.other()))
@@ -158,13 +159,15 @@ pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
     };
     // An earlier word may be about data that is being replaced.
     let is_seeded = (status.epoch, status.role) == (Some(newest.epoch), Some(LinkRole::Mirror));
-    let is_whole = status.whole && (is_seeded || newest.phase != Phase::Seeding);
+    let is_whole = status.consistent && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
-        _ if scene.link.spec.family != Family::Mirror => refuse("it takes writes already"),
+        _ if scene.link.spec.topology != Family::Mirror => refuse("it takes writes already"),
         _ if newest.writer != side && !status.reversible => {
             refuse("its LinkGrant needs send and receive")
         }
-        Phase::Ended => refuse("the link is deleted; delete its LinkHalf"),
+        Phase::Ended => {
+            refuse("the link is deleted; delete its LocalDatabaseLink and confirm the promotion")
+        }
         _ if newest.writer != side && !is_whole => refuse("it has no whole copy yet"),
         _ if decision.writer == side && told.writer == side && scene.ahead().is_none() => {
             refuse("it is the writer already. Set spec.writer, too")

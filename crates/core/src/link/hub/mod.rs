@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{
-    DatabaseLink, DatabaseLinkStatus, Decision, LinkHalf, LinkHalfSpec, Phase, Side,
+    DatabaseLink, DatabaseLinkStatus, Decision, LocalDatabaseLink, LocalDatabaseLinkSpec, Phase,
+    Side,
 };
 use backlot_standard::link::is_token;
 use jiff::Timestamp;
@@ -28,7 +29,7 @@ pub struct Step {
     /// The link's status; first, and only over the very state that was read.
     pub status: DatabaseLinkStatus,
     /// Then these, each at the site of its side: created without a resource version, else replaced.
-    pub halves: Vec<LinkHalf>,
+    pub halves: Vec<LocalDatabaseLink>,
     /// Whether the link is deleted, and both sites know.
     pub is_over: bool,
     /// When to look again.
@@ -36,13 +37,17 @@ pub struct Step {
 }
 
 /// Decides about a link. `halves` are what the sites of source and target have under the Databases' names; `now` is in whole seconds.
-pub fn step(link: &DatabaseLink, halves: &[Observed<LinkHalf>; 2], now: Timestamp) -> Step {
+pub fn step(
+    link: &DatabaseLink,
+    halves: &[Observed<LocalDatabaseLink>; 2],
+    now: Timestamp,
+) -> Step {
     let status = link.status.clone().unwrap_or_default();
     let first = Decision {
         epoch: 1,
         writer: link.spec.writer,
         phase: Phase::Proposed,
-        since: Time(now),
+        start_time: Time(now),
     };
     let decision = status.decision.clone().unwrap_or(first);
     let mut scene = Scene {
@@ -60,7 +65,7 @@ pub fn step(link: &DatabaseLink, halves: &[Observed<LinkHalf>; 2], now: Timestam
     let are_heard = !halves.iter().any(|it| matches!(it, Observed::Unknown(_)));
     let (phase, age) = (
         scene.decision.phase,
-        now.duration_since(scene.decision.since.0).as_secs(),
+        now.duration_since(scene.decision.start_time.0).as_secs(),
     );
     let is_told = |side| {
         scene
@@ -115,7 +120,7 @@ fn told(scene: &Scene<'_>, side: Side, knows: Option<&Decision>) -> Option<Decis
 }
 
 /// The half of a side, if it is to be written now.
-fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
+fn half(scene: &Scene<'_>, side: Side) -> Option<LocalDatabaseLink> {
     let link = scene.link;
     let present = match &scene.halves[side.index()] {
         Observed::Absent if scene.decision.phase != Phase::Ended => None,
@@ -132,10 +137,10 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
         .map(|it| &it.addresses)
         .filter(is_fit);
     let awaits = decision.phase == Phase::Switching && decision.writer != side;
-    let spec = LinkHalfSpec {
-        link: link.name_any(),
+    let spec = LocalDatabaseLinkSpec {
+        link_name: link.name_any(),
         link_uid: link.uid()?,
-        family: link.spec.family,
+        topology: link.spec.topology,
         include: link.spec.include.clone(),
         side,
         peer: link.spec.at(side.other()).clone(),
@@ -149,7 +154,7 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
     };
     let at = link.spec.at(side);
     match present {
-        Some(present) => (present.spec != spec).then(|| LinkHalf {
+        Some(present) => (present.spec != spec).then(|| LocalDatabaseLink {
             spec,
             ..present.clone()
         }),
@@ -158,8 +163,8 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LinkHalf> {
 }
 
 /// A half that cannot go unnoticed by its site.
-pub fn new_half(namespace: &str, name: &str, spec: LinkHalfSpec) -> LinkHalf {
-    let mut half = LinkHalf::new(name, spec);
+pub fn new_half(namespace: &str, name: &str, spec: LocalDatabaseLinkSpec) -> LocalDatabaseLink {
+    let mut half = LocalDatabaseLink::new(name, spec);
     half.metadata.namespace = Some(namespace.to_owned());
     half.finalizers_mut().push(UNLINK.to_owned());
     half

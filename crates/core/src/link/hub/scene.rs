@@ -2,8 +2,8 @@
 
 use backlot_api::Reason;
 use backlot_api::link::{
-    DatabaseLink, DatabaseLinkStatus, Decision, Family, Flow, Lag, LinkHalf, LinkHalfStatus, Phase,
-    Side,
+    DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Decision, Family, Flow, Lag,
+    LocalDatabaseLink, LocalDatabaseLinkStatus, Phase, Side,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -23,14 +23,14 @@ pub(super) type Obstacle = (Reason, String);
 pub(super) struct Scene<'a> {
     pub(super) now: Timestamp,
     pub(super) link: &'a DatabaseLink,
-    pub(super) halves: &'a [Observed<LinkHalf>; 2],
+    pub(super) halves: &'a [Observed<LocalDatabaseLink>; 2],
     pub(super) status: DatabaseLinkStatus,
     pub(super) decision: Decision,
 }
 
 impl<'a> Scene<'a> {
-    /// What a person must repeat to have data discarded.
-    pub(super) fn consent(&self) -> String {
+    /// The token that a request must contain before the hub discards data.
+    pub(super) fn confirmation_token(&self) -> String {
         // One that was spent does not count again at a hub that has forgotten so.
         let told = self
             .half(self.link.spec.writer)
@@ -41,13 +41,21 @@ impl<'a> Scene<'a> {
             gates::hash(&json!([
                 self.link.metadata.uid,
                 epoch,
-                self.status.void_consents
+                self.status.expired_token_count
             ]))
         )
     }
 
-    pub(super) fn is_consent(&self, given: Option<&String>) -> bool {
-        given == Some(&self.consent())
+    pub(super) fn is_confirmed(&self, request: Option<&DataLossConfirmation>) -> bool {
+        request.is_some_and(|it| {
+            it.accept_data_loss && it.confirmation_token == self.confirmation_token()
+        })
+    }
+
+    /// A valid value of `spec.forceFailover` or `spec.reseed`, for messages.
+    pub(super) fn confirmation_yaml(&self) -> String {
+        let token = self.confirmation_token();
+        format!("{{confirmationToken: {token}, acceptDataLoss: true}}")
     }
 
     pub(super) fn obstacle(
@@ -60,7 +68,7 @@ impl<'a> Scene<'a> {
     }
 
     /// A half of this link.
-    pub(super) fn half(&self, side: Side) -> Result<&'a LinkHalf, Obstacle> {
+    pub(super) fn half(&self, side: Side) -> Result<&'a LocalDatabaseLink, Obstacle> {
         match &self.halves[side.index()] {
             Observed::Known(half) if half.spec.decision.epoch > self.decision.epoch + FORGOTTEN => {
                 Err(self.obstacle(side, Reason::EpochMismatch, "no hub has made its epoch"))
@@ -71,34 +79,44 @@ impl<'a> Scene<'a> {
                 Ok(half)
             }
             Observed::Known(half) => {
-                let other = &half.spec.link;
+                let other = &half.spec.link_name;
                 let why = if half.spec.decision.phase == Phase::Ended {
                     format!(
-                        "the LinkHalf of the deleted link {other} is left. Delete that, which lets the Database take writes"
+                        "the LocalDatabaseLink of the deleted link {other} is left. Delete that and confirm the promotion, which makes the Database writable"
                     )
                 } else {
-                    format!("it has the LinkHalf of another link, {other}")
+                    format!("it has the LocalDatabaseLink of another link, {other}")
                 };
                 Err(self.obstacle(side, Reason::AlreadyLinked, why))
             }
-            Observed::Absent => {
-                Err(self.obstacle(side, Reason::WaitingForSite, "it has no LinkHalf yet"))
-            }
+            Observed::Absent => Err(self.obstacle(
+                side,
+                Reason::WaitingForSite,
+                "it has no LocalDatabaseLink yet",
+            )),
             Observed::Unknown(why) => Err(self.obstacle(side, Reason::SiteUnreachable, why)),
         }
     }
 
     /// What the very Database that was linked says of itself, in whichever epoch.
-    pub(super) fn heard(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
-        if self.half(side)?.metadata.deletion_timestamp.is_some() {
-            return Err(self.obstacle(side, Reason::Released, "its LinkHalf is being deleted"));
-        }
-        let is_fresh = |it: &&LinkHalfStatus| {
-            it.observed_at
+    pub(super) fn heard(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Obstacle> {
+        let is_fresh = |it: &&LocalDatabaseLinkStatus| {
+            it.last_heartbeat_time
                 .as_ref()
                 .is_some_and(|at| self.now.duration_since(at.0) < FRESH)
         };
         let status = self.half(side)?.status.as_ref().filter(is_fresh);
+        if self.half(side)?.metadata.deletion_timestamp.is_some() {
+            let mut conditions = status.iter().flat_map(|it| &it.conditions);
+            if let Some(waiting) = conditions.find(|it| it.reason == Reason::PromotionRequired) {
+                return Err(self.obstacle(side, Reason::PromotionRequired, &waiting.message));
+            }
+            return Err(self.obstacle(
+                side,
+                Reason::Released,
+                "its LocalDatabaseLink is being deleted",
+            ));
+        }
         let status = status.ok_or_else(|| {
             self.obstacle(side, Reason::WaitingForSite, "its operator does not answer")
         })?;
@@ -107,14 +125,14 @@ impl<'a> Scene<'a> {
             (Some(told), Some(pinned)) if told != pinned => Err(self.obstacle(
                 side,
                 Reason::Replaced,
-                "it is not the Database that was linked. Force or release the one with the data, then link anew from that",
+                "it is not the Database that was linked. Force a failover to or promote the one with the data, then link anew from that",
             )),
             _ => Ok(status),
         }
     }
 
     /// The same, about the present decision.
-    pub(super) fn current(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+    pub(super) fn current(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Obstacle> {
         let (status, epoch) = (self.heard(side)?, self.decision.epoch);
         if status.epoch == Some(epoch) && self.half(side)?.spec.decision == self.decision {
             return Ok(status);
@@ -130,7 +148,7 @@ impl<'a> Scene<'a> {
     }
 
     /// The same, if all is well there.
-    pub(super) fn applied(&self, side: Side) -> Result<&'a LinkHalfStatus, Obstacle> {
+    pub(super) fn applied(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Obstacle> {
         let status = self.current(side)?;
 
         if is_applied(status) {
@@ -140,7 +158,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    fn complaint(&self, side: Side, status: &LinkHalfStatus) -> Obstacle {
+    fn complaint(&self, side: Side, status: &LocalDatabaseLinkStatus) -> Obstacle {
         let said = status.conditions.first();
         let (reason, why) = said.map_or((Reason::WaitingForSite, ""), |it| {
             (Reason::of(it), &it.message)
@@ -161,22 +179,22 @@ impl<'a> Scene<'a> {
     }
 
     /// The mirror's status, if both are well and data moves.
-    pub(super) fn flowing(&self) -> Result<&'a LinkHalfStatus, Obstacle> {
+    pub(super) fn flowing(&self) -> Result<&'a LocalDatabaseLinkStatus, Obstacle> {
         let side = self.decision.writer.other();
         if let Some(status) = self
             .current(side)
             .ok()
-            .filter(|it| it.flow == Some(Flow::Diverged))
+            .filter(|it| it.replication_state == Some(Flow::Diverged))
         {
-            let (said, consent) = (self.complaint(side, status).1, self.consent());
+            let (said, confirmation) = (self.complaint(side, status).1, self.confirmation_yaml());
             return Err((
                 Reason::Diverged,
-                format!("{said}. To replace its data, set spec.reseed: {consent}"),
+                format!("{said}. To replace its data, set spec.reseed: {confirmation}"),
             ));
         }
         self.applied(side.other())?;
         let status = self.applied(side)?;
-        match status.flow.unwrap_or(Flow::Connecting) {
+        match status.replication_state.unwrap_or(Flow::Connecting) {
             Flow::Replicating => Ok(status),
             flow => Err((flow.into(), self.complaint(side, status).1)),
         }
@@ -187,14 +205,15 @@ impl<'a> Scene<'a> {
         // Guests may be unready because they are cut off, which is then what people must hear.
         if let Ok(status) = self.current(Side::Target)
             && self.applied(Side::Source).is_ok()
-            && let Some(flow @ (Flow::Connecting | Flow::Diverged)) = status.flow
+            && let Some(flow @ (Flow::Connecting | Flow::Diverged)) = status.replication_state
         {
             return Err((flow.into(), self.complaint(Side::Target, status).1));
         }
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
-        let is_left = self.link.spec.family == Family::Stretch && source.flow.is_none();
+        let is_left =
+            self.link.spec.topology == Family::Stretch && source.replication_state.is_none();
         for (side, status) in [(Side::Target, target), (Side::Source, source)] {
-            let flow = status.flow.unwrap_or(Flow::Connecting);
+            let flow = status.replication_state.unwrap_or(Flow::Connecting);
             if flow != Flow::Replicating && !(is_left && side == Side::Source) {
                 return Err((flow.into(), self.complaint(side, status).1));
             }
@@ -220,11 +239,11 @@ impl<'a> Scene<'a> {
         if self.status.abandoned_generation.is_some()
             && self.status.abandoned_generation == self.link.metadata.generation
         {
-            let why = "not every member of both had confirmed all data in time. Set spec.writer back; then try again, maybe with more spec.timeoutSeconds";
+            let why = "not every member of both had confirmed all data in time. Set spec.writer back; then try again, maybe with more spec.switchoverTimeoutSeconds";
             return Err(self.obstacle(mirror, Reason::SwitchoverAbandoned, why));
         }
         self.compatible()?;
-        if self.current(mirror.other())?.log_behind {
+        if self.current(mirror.other())?.log_archive_lagging {
             let why = "as a mirror it would drop log that is in no store. Mend that, or turn logArchive off";
             return Err(self.obstacle(mirror.other(), Reason::LogArchiveLagging, why));
         }
@@ -272,8 +291,9 @@ impl<'a> Scene<'a> {
 
     /// Whether a person has deleted a side's half, for all that its site shows: then it takes writes.
     pub(super) fn may_be_released(&self, side: Side) -> bool {
-        let says_so =
-            |it: &LinkHalfStatus| it.conditions.iter().any(|it| it.reason == Reason::Released);
+        let says_so = |it: &LocalDatabaseLinkStatus| {
+            it.conditions.iter().any(|it| it.reason == Reason::Released)
+        };
         match &self.halves[side.index()] {
             Observed::Known(half) => {
                 self.half(side).is_err()
@@ -286,7 +306,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-fn is_applied(status: &LinkHalfStatus) -> bool {
+fn is_applied(status: &LocalDatabaseLinkStatus) -> bool {
     status
         .conditions
         .iter()

@@ -20,7 +20,7 @@ pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
     let (reason, message) = ready.map_or_else(|it| it, |message| (Reason::Replicating, message));
     // Parts of it are the words of a site.
     let message = message.replace(char::is_control, " ");
-    let (family, generation) = (scene.link.spec.family, scene.link.metadata.generation);
+    let (family, generation) = (scene.link.spec.topology, scene.link.metadata.generation);
     let (safe, how) = match family {
         Family::Mirror => (
             Reason::SingleWriter,
@@ -43,7 +43,7 @@ pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
             .map(|it| format!("{}: {}", it.reason, it.message))
             .unwrap_or_default(),
         decision: Some(scene.decision.clone()),
-        consent: scene.consent(),
+        confirmation_token: scene.confirmation_token(),
         lag: scene.lag().map(storable),
         writer: match family {
             Family::Mirror => format!("{:?}", scene.decision.writer),
@@ -67,7 +67,7 @@ fn storable(lag: &Lag) -> Lag {
 
 fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     // Loss is offered only where the other is in trouble, and not for the moments that each step takes.
-    let is_new = scene.now.duration_since(scene.decision.since.0) < STEP;
+    let is_new = scene.now.duration_since(scene.decision.start_time.0) < STEP;
     let other = scene.link.spec.writer.other();
     let is_well = scene.applied(other).is_ok() || scene.heard(other).is_ok_and(|it| it.available);
     let is_stuck =
@@ -75,23 +75,32 @@ fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     if !is_stuck || may_force(scene).is_err() {
         return (reason, why);
     }
-    let (wanted, consent) = (scene.link.spec.at(scene.link.spec.writer), scene.consent());
+    let (wanted, confirmation) = (
+        scene.link.spec.at(scene.link.spec.writer),
+        scene.confirmation_yaml(),
+    );
     (
         reason,
-        format!("{why}. To let {wanted} write without what it lacks, set spec.force: {consent}"),
+        format!(
+            "{why}. To let {wanted} write without what it lacks, set spec.forceFailover: {confirmation}"
+        ),
     )
 }
 
 fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
     let spec = &scene.link.spec;
-    let is_left_alone = scene
-        .current(Side::Target)
-        .is_ok_and(|it| it.whole && !matches!(it.flow, Some(Flow::Replicating | Flow::CatchingUp)));
-    if spec.family != Family::Stretch || reason != Reason::SiteUnreachable || !is_left_alone {
+    let is_left_alone = scene.current(Side::Target).is_ok_and(|it| {
+        it.consistent
+            && !matches!(
+                it.replication_state,
+                Some(Flow::Replicating | Flow::CatchingUp)
+            )
+    });
+    if spec.topology != Family::Stretch || reason != Reason::SiteUnreachable || !is_left_alone {
         return (reason, why);
     }
     let how = format!(
-        "If it is lost, delete the LinkHalf {}: that Database then goes on alone, for good",
+        "If it is lost, delete the LocalDatabaseLink {} and confirm the promotion: that Database then goes on alone, for good",
         spec.target
     );
     (reason, format!("{why}. {how}"))
@@ -100,7 +109,7 @@ fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
 /// Why the hub does not act on what a person has ordered.
 fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
     let spec = &scene.link.spec;
-    if scene.is_consent(spec.force.as_ref()) {
+    if scene.is_confirmed(spec.force_failover.as_ref()) {
         may_force(scene)?;
     }
     if let Some(side) = scene.ahead() {
@@ -110,14 +119,18 @@ fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
             scene.obstacle(side, Reason::HubOutdated, why),
         ));
     }
-    if scene.is_consent(spec.reseed.as_ref()) {
+    if scene.is_confirmed(spec.reseed.as_ref()) {
         may_reseed(scene)?;
     }
     Ok(())
 }
 
 fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
-    let (spec, writer, consent) = (&scene.link.spec, scene.decision.writer, scene.consent());
+    let (spec, writer, confirmation) = (
+        &scene.link.spec,
+        scene.decision.writer,
+        scene.confirmation_yaml(),
+    );
     let (from, to) = (spec.at(writer), spec.at(writer.other()));
     let not = |reason: Reason, why: String| Err((reason, why));
     let or_force = |it| with_way_out(scene, it);
@@ -160,7 +173,9 @@ fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
         Phase::Forced => {
             scene.applied(writer).map_err(or_force)?;
             let other = split_brain(scene).unwrap_or_else(|| {
-                format!("{to} is fenced. Save what only it has, then set spec.reseed: {consent}")
+                format!(
+                    "{to} is fenced. Save what only it has, then set spec.reseed: {confirmation}"
+                )
             });
             not(Reason::NeedsReseed, format!("{from} takes writes; {other}"))
         }
@@ -184,7 +199,7 @@ fn progress(scene: &Scene<'_>) -> String {
         None => ("is being fenced", writer),
     };
     match scene.applied(awaited) {
-        Err((_, why)) if scene.now.duration_since(scene.decision.since.0) > SWITCHOVER => {
+        Err((_, why)) if scene.now.duration_since(scene.decision.start_time.0) > SWITCHOVER => {
             format!("{step}; {why}. To give up, set spec.writer back")
         }
         _ => step.to_owned(),
@@ -204,10 +219,10 @@ fn split_brain(scene: &Scene<'_>) -> Option<String> {
     let is_just_forced =
         phase == Phase::Forced && scene.status.decision.as_ref() != Some(&scene.decision);
     let is_at_risk = match scene.heard(other) {
-        _ if phase == Phase::Proposed || scene.link.spec.family == Family::Peer => false,
+        _ if phase == Phase::Proposed || scene.link.spec.topology == Family::Peer => false,
         _ if has_left(other) => true,
         // Guests go on confirming writes that a source which has left never gets.
-        heard if scene.link.spec.family == Family::Stretch => {
+        heard if scene.link.spec.topology == Family::Stretch => {
             let is_fenced = heard.is_ok_and(|it| !writes(it.role) && it.confirmed);
             let is_silent = Side::BOTH.into_iter().any(|it| scene.heard(it).is_err());
             !is_fenced

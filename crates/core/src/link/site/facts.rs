@@ -1,7 +1,10 @@
 //! What a site knows when it looks at a half.
 
 use backlot_api::Reason;
-use backlot_api::link::{Family, LinkGrantSpec, LinkHalf, LinkHalfSpec};
+use backlot_api::labels::PROMOTE;
+use backlot_api::link::{
+    Family, LinkGrant, LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkSpec,
+};
 use backlot_standard::backup::LogState;
 use backlot_standard::changes::line;
 use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mechanism, Seed};
@@ -9,6 +12,7 @@ use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
 use jiff::Timestamp;
+use kube::ResourceExt as _;
 
 use crate::door;
 use crate::link_record::LinkRecord;
@@ -25,13 +29,31 @@ pub struct Facts<'a> {
     /// The time.
     pub now: Timestamp,
     /// The half.
-    pub half: &'a LinkHalf,
-    /// The grant of its name.
+    pub half: &'a LocalDatabaseLink,
+    /// The grant that [`select_grant`] returned.
     pub grant: Option<&'a LinkGrantSpec>,
     /// The Database of its name.
     pub end: Option<&'a End>,
     /// For a key.
     pub random: [u8; 32],
+}
+
+/// Returns the oldest grant for the Database and its peer, among the grants of one namespace.
+/// Names break ties. Grants are never merged, so adding one cannot widen or redirect a link.
+pub fn select_grant<'a>(
+    grants: impl IntoIterator<Item = &'a LinkGrant>,
+    local_link: &LocalDatabaseLink,
+    end: Option<&End>,
+) -> Option<&'a LinkGrantSpec> {
+    // The active link keeps its grant even if the LocalDatabaseLink belongs to a different link.
+    let active = end.and_then(|it| it.record.as_ref().filter(|it| !it.is_over()));
+    let peer = active.map_or(&local_link.spec.peer, |it| &it.half.peer);
+    let database_name = local_link.name_any();
+    grants
+        .into_iter()
+        .filter(|it| it.spec.database_name == database_name && it.spec.peer == *peer)
+        .min_by_key(|it| (it.creation_timestamp(), it.name_any()))
+        .map(|it| &it.spec)
 }
 
 /// A Database, as far as its link cares.
@@ -54,6 +76,8 @@ pub struct End {
     pub record: Option<LinkRecord>,
     /// Whether that has one which cannot be read.
     pub is_record_unreadable: bool,
+    /// Value of the Database's [`PROMOTE`] annotation.
+    pub promoted_link_uid: Option<String>,
     /// Whether it serves clients.
     pub is_available: bool,
     /// Whether members hold log that its archive should have by now.
@@ -112,7 +136,7 @@ impl End {
                 }
             });
         let elects = manifest.elections == Elections::Agent;
-        let unfit = if !groups.iter().any(|it| it.founded)
+        let unfit = if !groups.iter().any(|it| it.bootstrapped)
             || origin::unfinished(&snapshot.database).is_some()
         {
             Some("the Database is still being made")
@@ -130,6 +154,7 @@ impl End {
             links: manifest.links.clone().unwrap_or_default(),
             elects,
             unfit,
+            promoted_link_uid: snapshot.database.annotations().get(PROMOTE).cloned(),
             is_record_unreadable: LinkRecord::is_unreadable(snapshot),
             is_available: snapshot
                 .database
@@ -152,14 +177,14 @@ impl End {
     }
 
     /// How its image does what the half asks for.
-    pub(super) fn offer(&self, half: &LinkHalfSpec) -> Result<&Mechanism, Refusal> {
-        let (engine, family) = (&self.engine, half.family);
+    pub(super) fn offer(&self, half: &LocalDatabaseLinkSpec) -> Result<&Mechanism, Refusal> {
+        let (engine, family) = (&self.engine, half.topology);
         let Some((_, offer)) = self.links.offered().find(|it| it.0 == family) else {
             let other = self
                 .links
                 .offered()
                 .next()
-                .map(|it| format!("Make the link anew, with family: {:?}", it.0));
+                .map(|it| format!("Make the link anew, with topology: {:?}", it.0));
             let instead = self
                 .links
                 .instead
@@ -168,7 +193,7 @@ impl End {
                 .map_or("Restore its backups at the other site", |it| it);
             return Err((
                 Reason::Unsupported,
-                format!("spec.family: this image of {engine} has no {family:?}. {instead}"),
+                format!("spec.topology: this image of {engine} has no {family:?}. {instead}"),
             ));
         };
         if offer.selects.is_none() && !half.include.is_empty() {
@@ -244,13 +269,15 @@ impl Member {
 
 impl<'a> Facts<'a> {
     /// The grant, if it is for the peer of this half.
-    pub(super) fn grant_for(&self, half: &LinkHalfSpec) -> Option<&'a LinkGrantSpec> {
+    pub(super) fn grant_for(&self, half: &LocalDatabaseLinkSpec) -> Option<&'a LinkGrantSpec> {
         self.grant.filter(|it| it.peer == half.peer)
     }
 
     /// Gives a record its own door if that is open, and the peer's if it dials.
     pub(super) fn connect(&self, end: &End, record: &mut LinkRecord, is_open: bool) {
-        let granted = self.grant_for(&record.half).and_then(|it| it.door.clone());
+        let granted = self
+            .grant_for(&record.half)
+            .and_then(|it| it.endpoint.clone());
         record.door = granted.filter(|it| is_open && door::why_not(it, &end.policy).is_none());
         record.view.addresses = if record.view.link.dials() {
             record.half.peer_addresses.clone()
@@ -260,11 +287,11 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether the owner allows what a half asks for.
-    pub(super) fn check_grant(&self, half: &LinkHalfSpec) -> Result<(), Refusal> {
+    pub(super) fn check_grant(&self, half: &LocalDatabaseLinkSpec) -> Result<(), Refusal> {
         let (sends, receives) = self
             .grant_for(half)
             .map_or((false, false), |it| (it.send, it.receive));
-        let (is_granted, right) = match half.family {
+        let (is_granted, right) = match half.topology {
             Family::Mirror if half.is_seeded() => (receives, "receive"),
             Family::Mirror => (sends, "send"),
             Family::Stretch | Family::Peer => (sends && receives, "both send and receive"),
@@ -279,7 +306,7 @@ impl<'a> Facts<'a> {
         Err((
             Reason::NotGranted,
             format!(
-                "its owner must write a LinkGrant named {name}, with the peer {peer} and {right}: true"
+                "a LinkGrant with databaseName {name}, peer {peer} and {right}: true is required. If several name this peer, only the oldest applies"
             ),
         ))
     }

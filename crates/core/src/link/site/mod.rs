@@ -5,15 +5,16 @@
 mod facts;
 mod joint;
 mod mirror;
+mod promotion;
 mod report;
 mod role;
 
 use backlot_api::Reason;
-use backlot_api::link::{LinkHalfStatus, Phase};
+use backlot_api::link::{LocalDatabaseLinkStatus, Phase};
 
 use crate::link_record::{Keys, LinkRecord};
 use facts::Refusal;
-pub use facts::{End, Facts, Member};
+pub use facts::{End, Facts, Member, select_grant};
 
 /// The one write that is due.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,7 +22,7 @@ pub enum Step {
     /// This record goes into the cluster's Secret.
     Store(Box<LinkRecord>),
     /// The half gets this status.
-    Tell(Box<LinkHalfStatus>),
+    Tell(Box<LocalDatabaseLinkStatus>),
     /// The half holds nothing any more, and goes.
     Remove,
     /// None.
@@ -35,6 +36,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
     let is_own = |it: &&LinkRecord| it.half.link_uid == half.spec.link_uid;
     let live = stored.filter(|it| !it.is_over());
     let deleted = half.metadata.deletion_timestamp.as_ref();
+    let deleted = deleted.filter(|_| !promotion::blocks_deletion(facts));
     let next = match (facts.end, live, deleted) {
         (Some(end), _, Some(at)) if live.is_none_or(|it| is_own(&it)) => {
             Ok(role::release(facts, end, at.0))
@@ -65,7 +67,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
             Reason::AlreadyLinked,
             format!(
                 "it is part of the link {}, and can have only one",
-                it.half.link
+                it.half.link_name
             ),
         );
         if is_own(&&it) { Ok(it) } else { Err(other) }
@@ -91,7 +93,7 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if record.is_some_and(|it| it.half.link_uid == half.link_uid) {
         return refuse(
             Reason::Released,
-            "its LinkHalf was deleted, so it has left the link and takes writes. Delete the link",
+            "its LocalDatabaseLink was deleted, so it has left the link and takes writes. Delete the link",
         );
     }
     facts.check_grant(half)?;
@@ -101,14 +103,14 @@ fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if half.decision.phase != Phase::Proposed {
         return refuse(
             Reason::Replaced,
-            "it is not the Database that was linked, or has lost its Secret. Force or release the one with the data, then link anew from that",
+            "it is not the Database that was linked, or has lost its Secret. Force a failover to or promote the one with the data, then link anew from that",
         );
     }
     end.offer(half)?;
     if end.is_held() {
         return refuse(
             Reason::AlreadyLinked,
-            "members are still held by an earlier link. To release them, delete this LinkHalf",
+            "members are still held by an earlier link. To release them, delete this LocalDatabaseLink and confirm the promotion",
         );
     }
     match end.unfit {

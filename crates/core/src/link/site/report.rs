@@ -1,12 +1,13 @@
 //! The status of a half. The hub moves writes on its word, so a token is told only when every member stands for it.
 
 use backlot_api::Reason;
-use backlot_api::link::{Family, Flow, Identity, Lag, LinkHalfStatus, LinkRole, Phase};
+use backlot_api::link::{Family, Flow, Identity, Lag, LinkRole, LocalDatabaseLinkStatus, Phase};
 use backlot_standard::link::{Link, LinkOutput, is_token};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts, Member, Refusal};
+use super::promotion;
 use crate::door;
 use crate::link_record::LinkRecord;
 use crate::status::{conditions, verdict};
@@ -14,9 +15,12 @@ use crate::status::{conditions, verdict};
 /// After so long a status is written although it says the same: the hub must tell a quiet site from a dead operator.
 const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
 
-pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> LinkHalfStatus {
+pub(super) fn status(
+    facts: &Facts<'_>,
+    own: Result<LinkRecord, Refusal>,
+) -> LocalDatabaseLinkStatus {
     let before = facts.half.status.clone().unwrap_or_default();
-    let mut status = LinkHalfStatus::default();
+    let mut status = LocalDatabaseLinkStatus::default();
     let outcome = own.and_then(|record| {
         let end = facts.end.ok_or((Reason::DatabaseNotFound, String::new()))?;
         status = observed(facts, end, &record);
@@ -24,6 +28,10 @@ pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Lin
         check_members(end, &record)
     });
     let applied = match outcome {
+        _ if promotion::blocks_deletion(facts) => {
+            let message = promotion::instructions(facts);
+            verdict("Applied", false, Reason::PromotionRequired, message)
+        }
         Ok(message) => verdict("Applied", true, Reason::Applied, message),
         Err((reason, message)) => verdict("Applied", false, reason, message),
     };
@@ -34,22 +42,22 @@ pub(super) fn status(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Lin
         facts.now,
     );
     status.observed_generation = before.observed_generation;
-    status.observed_at = before
-        .observed_at
+    status.last_heartbeat_time = before
+        .last_heartbeat_time
         .clone()
         .filter(|it| facts.now.duration_since(it.0) < HEARTBEAT);
     if status != before {
-        status.observed_at = Some(Time(facts.now));
+        status.last_heartbeat_time = Some(Time(facts.now));
     }
     status
 }
 
-fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus {
+fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseLinkStatus {
     let (link, offer) = (&record.view.link, end.offer(&record.half).ok());
     let copier = worst(end, link);
     // Any member may be elected next, so silence is a no.
     let has_reached = end.says(link, |it| it.reached.or(end.elects.then_some(false))) == Some(true);
-    LinkHalfStatus {
+    LocalDatabaseLinkStatus {
         identity: record.keys.as_ref().map(|it| Identity {
             cluster_uid: end.cluster_uid.clone(),
             public_key: it.public(),
@@ -60,20 +68,20 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LinkHalfStatus
             .grant_for(&record.half)
             .is_some_and(|it| it.send && it.receive),
         available: end.is_available,
-        log_behind: end.is_log_behind,
-        whole: record.is_whole,
+        log_archive_lagging: end.is_log_behind,
+        consistent: record.is_whole,
         epoch: Some(link.epoch),
         role: Some(link.role),
         confirmed: end.has_confirmed(link),
         token: token(end, link),
         reached: link.token.clone().filter(|_| has_reached),
-        flow: copier.and_then(|it| it.flow),
+        replication_state: copier.and_then(|it| it.flow),
         lag: copier.zip(offer).map(|(it, offer)| Lag {
             seconds: it.lag_seconds,
             amount: it.lag,
             unit: offer.lag_unit.clone(),
         }),
-        ..LinkHalfStatus::default()
+        ..LocalDatabaseLinkStatus::default()
     }
 }
 
@@ -108,7 +116,8 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
     if half.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             Reason::LinkDeleted,
-            "the link is deleted. To let this copy take writes, delete this LinkHalf".to_owned(),
+            "the link is deleted. To let this copy take writes, delete this LocalDatabaseLink and confirm the promotion"
+                .to_owned(),
         ));
     }
     facts.check_grant(half)?;
@@ -117,11 +126,11 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         return Err((
             Reason::EpochMismatch,
             format!(
-                "epoch {told} of its LinkHalf does not follow from epoch {kept}, which it keeps"
+                "epoch {told} of its LocalDatabaseLink does not follow from epoch {kept}, which it keeps"
             ),
         ));
     }
-    if let Some(why) = grant.and_then(|it| door::why_not(it.door.as_ref()?, &end.policy)) {
+    if let Some(why) = grant.and_then(|it| door::why_not(it.endpoint.as_ref()?, &end.policy)) {
         return Err((Reason::InvalidEndpoint, format!("its LinkGrant, {why}")));
     }
     let worker = end
@@ -135,7 +144,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         return Err((
             Reason::WorkerMissing,
             format!(
-                "set spec.components.{worker}.members of the Database to 1: that member copies"
+                "set spec.components[{worker}].members of the Database to 1: that member copies"
             ),
         ));
     }
@@ -145,7 +154,8 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
     if record.door.is_some() && end.addresses.is_empty() {
         return Err((
             Reason::EndpointPending,
-            "its door has no address yet; if this lasts, see the events of its Services".to_owned(),
+            "its endpoint has no address yet; if this lasts, see the events of its Services"
+                .to_owned(),
         ));
     }
     Ok(())

@@ -11,7 +11,7 @@ use crate::link_record::LinkRecord;
 pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
-    match next.half.family {
+    match next.half.topology {
         Family::Mirror => mirror::advance(facts, end, next),
         Family::Stretch | Family::Peer => joint::advance(facts, end, next),
     }
@@ -38,7 +38,7 @@ pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord
         }
         // The seed of a stretch needs no peer, and is seen through.
         Some(record)
-            if record.half.family == Family::Stretch && record.role() == LinkRole::Seeding =>
+            if record.half.topology == Family::Stretch && record.role() == LinkRole::Seeding =>
         {
             joint::advance(facts, end, record)
         }

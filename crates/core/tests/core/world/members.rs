@@ -311,7 +311,7 @@ impl World {
         let mut groups = status
             .groups
             .iter()
-            .filter_map(|group| Some((group, group.founder.as_ref()?)));
+            .filter_map(|group| Some((group, group.bootstrap_member.as_ref()?)));
         let (group, founder) = groups.next().unwrap();
         assert!(groups.next().is_none(), "two components found");
         let stamp = self.volumes[&self.volume_name(member).unwrap()]
@@ -324,7 +324,7 @@ impl World {
             "who founds"
         );
         assert!(
-            !group.founded || self.engine.foundings.len() == 1,
+            !group.bootstrapped || self.engine.foundings.len() == 1,
             "founded twice"
         );
     }

@@ -127,7 +127,7 @@ impl World {
             image,
             database: Database::new(
                 NAME,
-                serde_json::from_value(json!({"class": "acme"})).unwrap(),
+                serde_json::from_value(json!({"className": "acme"})).unwrap(),
             ),
             objects: Objects::default(),
             class: None,
@@ -176,7 +176,7 @@ impl World {
     pub fn create_database(&mut self, spec: Value) {
         let mut database = Database::new(
             NAME,
-            serde_json::from_value(json!({"class": "acme"})).unwrap(),
+            serde_json::from_value(json!({"className": "acme"})).unwrap(),
         );
         let number = self.next();
         database.metadata.namespace = Some("default".into());

@@ -1,6 +1,6 @@
 //! What people see of the world, and do in it beside editing the spec.
 
-use backlot_api::Operation;
+use backlot_api::DatabaseOperation;
 use backlot_api::database::MemberRecord;
 use backlot_core::acts::{self, Facts, Step};
 use backlot_core::preview::Preview;
@@ -39,21 +39,25 @@ impl World {
 
     /// Approves the plan that waits.
     pub fn approve_held(&mut self) {
-        let held = self.database.status.as_ref().unwrap().plan.clone();
+        let held = self.database.status.as_ref().unwrap().pending_plan.clone();
         self.approve(&held.unwrap().hash);
     }
 
     /// An Operation that is made now.
-    pub fn order(&mut self, mut spec: Value) -> Operation {
+    pub fn order(&mut self, mut spec: Value) -> DatabaseOperation {
         let name = format!("act-{:04}", self.next());
-        spec["database"] = json!(NAME);
+        spec["databaseName"] = json!(NAME);
         from(
             json!({"metadata": {"name": name, "uid": name, "creationTimestamp": self.now}, "spec": spec}),
         )
     }
 
     /// One step of an Operation, as `crates/operator` takes it; answers it, and how it stands.
-    pub fn act(&mut self, operation: &mut Operation, others: &[&Operation]) -> (Step, String) {
+    pub fn act(
+        &mut self,
+        operation: &mut DatabaseOperation,
+        others: &[&DatabaseOperation],
+    ) -> (Step, String) {
         let snapshot = self.snapshot();
         let wanted = validate::routed(&snapshot);
         let database = Some((&snapshot, wanted.as_ref()));
@@ -77,7 +81,7 @@ impl World {
     }
 
     /// Steps until an Operation is over; answers how it ended.
-    pub fn carry_through(&mut self, operation: &mut Operation) -> String {
+    pub fn carry_through(&mut self, operation: &mut DatabaseOperation) -> String {
         for _ in 0..200 {
             let (_, said) = self.act(operation, &[]);
             if operation.is_over() {

@@ -102,8 +102,10 @@ impl Shape {
     /// A spec with this many members of `data`, and of other components what the shape is about.
     pub fn spec(self, members: u32) -> serde_json::Value {
         let components = match self {
-            Self::Parts => serde_json::json!({"keeper": {"members": 3}, "front": {"members": 1}}),
-            _ => serde_json::json!({}),
+            Self::Parts => {
+                serde_json::json!([{"name": "keeper", "members": 3}, {"name": "front", "members": 1}])
+            }
+            _ => serde_json::json!([]),
         };
         serde_json::json!({"members": members, "components": components})
     }

@@ -38,7 +38,7 @@ objects:
       name: orders-0
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -254,7 +254,7 @@ objects:
       name: orders-1
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -470,7 +470,7 @@ objects:
       name: orders-2
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database

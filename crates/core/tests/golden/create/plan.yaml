@@ -30,7 +30,7 @@ objects:
       name: orders
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -56,7 +56,7 @@ objects:
       name: orders
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -105,7 +105,7 @@ objects:
       name: orders
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -132,7 +132,7 @@ objects:
       name: orders-members
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database
@@ -165,7 +165,7 @@ objects:
       name: orders-ro
       namespace: default
       ownerReferences:
-      - apiVersion: backlot.dev/v1alpha1
+      - apiVersion: backlot.dev/v1beta1
         blockOwnerDeletion: false
         controller: true
         kind: Database

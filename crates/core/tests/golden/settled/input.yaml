@@ -1,4 +1,4 @@
-apiVersion: backlot.dev/v1alpha1
+apiVersion: backlot.dev/v1beta1
 kind: Database
 metadata: {name: orders, namespace: default}
-spec: {class: acme, members: 3}
+spec: {className: acme, members: 3}

@@ -178,7 +178,7 @@ fn check_owner(before: &Listing, after: &Listing, write: &Recorded, plural: &str
         "endpointslices" => find(&before.slices, name),
         "poddisruptionbudgets" => find(&before.budgets, name),
         "networkpolicies" => find(&before.policies, name),
-        "databases" | "operations" | "events" | "persistentvolumes" => return,
+        "databases" | "databaseoperations" | "events" | "persistentvolumes" => return,
         other => panic!("{other} {name} is not the operator's to change"),
     };
     // A Database that takes volumes back learns its identity in this pass.
@@ -309,9 +309,12 @@ fn check_records(old: &Database, new: &Database) {
         let Some(is) = is else {
             panic!("a group's record was lost")
         };
-        assert!(!was.founded || is.founded, "the founding was forgotten");
         assert!(
-            was.founder.is_none() || was.founder == is.founder,
+            !was.bootstrapped || is.bootstrapped,
+            "the founding was forgotten"
+        );
+        assert!(
+            was.bootstrap_member.is_none() || was.bootstrap_member == is.bootstrap_member,
             "the founder changed"
         );
         assert!(was.epoch <= is.epoch, "the epoch fell");
@@ -353,7 +356,7 @@ pub fn check_members(now: &Listing, members: &FakeMembers, most_down: usize) {
         let uid = uid_of(database);
         let recorded: BTreeSet<String> = groups(database)
             .iter()
-            .filter_map(|group| Some(group.founder.as_ref()?.member.clone()))
+            .filter_map(|group| Some(group.bootstrap_member.as_ref()?.member.clone()))
             .collect();
         for deed in members
             .deeds()

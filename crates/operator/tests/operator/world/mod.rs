@@ -56,15 +56,15 @@ pub fn from<K: DeserializeOwned>(value: Value) -> K {
     serde_json::from_value(value).unwrap()
 }
 
-/// A Database of the fake type; `spec` is merged over `{"class": "fake"}`.
+/// A Database of the fake type; `spec` is merged over `{"className": "fake"}`.
 pub fn database(name: &str, spec: Value) -> Database {
-    let mut body = json!({"class": "fake"});
+    let mut body = json!({"className": "fake"});
     let Value::Object(spec) = spec else {
         panic!("a spec is an object")
     };
     body.as_object_mut().unwrap().extend(spec);
     from(json!({
-        "apiVersion": "backlot.dev/v1alpha1",
+        "apiVersion": "backlot.dev/v1beta1",
         "kind": "Database",
         "metadata": {"name": name, "namespace": NAMESPACE},
         "spec": body,
@@ -382,7 +382,7 @@ fn make_class(server: &ApiServer, image: &FakeImage) {
     server.create(&DatabaseImage::new(&name, spec)).unwrap();
     let reference = "registry.example/fake:1";
     let class: DatabaseClass = from(json!({
-        "apiVersion": "backlot.dev/v1alpha1",
+        "apiVersion": "backlot.dev/v1beta1",
         "kind": "DatabaseClass",
         "metadata": {"name": "fake"},
         "spec": {"versions": [{"version": "1", "image": reference}]},

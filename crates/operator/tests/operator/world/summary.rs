@@ -79,7 +79,7 @@ impl World {
             format!("{name} finalizers {:?}", database.finalizers()),
             format!(
                 "{name} ready {:?} leader {}",
-                status.ready_members,
+                status.ready_members.zip(status.desired_members),
                 status.leader.is_some()
             ),
             format!("{name} engine {:?}", self.members.joined(&uid)),
@@ -98,7 +98,7 @@ impl World {
                 })
                 .collect();
             let (founded, led) = (
-                group.founded && group.founder.is_some(),
+                group.bootstrapped && group.bootstrap_member.is_some(),
                 group.leader.is_some(),
             );
             lines.push(format!(
@@ -120,7 +120,7 @@ impl World {
                 .collect();
             let founded = secret
                 .annotations()
-                .get(labels::FOUNDED)
+                .get(labels::BOOTSTRAPPED)
                 .map(|text| text.contains("\"founded\":true"));
             lines.push(format!(
                 "secret {} {keys:?} founded {founded:?}",

@@ -1,0 +1,193 @@
+//! Every CRD follows the Kubernetes API conventions, and the documented examples match the CRDs.
+
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use backlot_api::database::{Disruption, Warning};
+use regex::Regex;
+use serde_json::{Value, json};
+
+/// Schemas by path, such as `Database.status.groups[].epoch`.
+fn schemas() -> BTreeMap<String, Value> {
+    fn collect(path: String, schema: &Value, all: &mut BTreeMap<String, Value>) {
+        for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+            collect(format!("{path}.{name}"), property, all);
+        }
+        if let Some(element) = schema.get("items").or(schema.get("additionalProperties")) {
+            collect(format!("{path}[]"), element, all);
+        }
+        all.insert(path, schema.clone());
+    }
+    let mut all = BTreeMap::new();
+    for definition in backlot_api::definitions() {
+        let schema = json!(definition.spec.versions[0].schema);
+        collect(
+            definition.spec.names.kind,
+            &schema["openAPIV3Schema"],
+            &mut all,
+        );
+    }
+    all
+}
+
+#[track_caller]
+fn assert_all(is_valid: impl Fn(&str, &Value) -> bool) {
+    let mut invalid = schemas();
+    invalid.retain(|path, schema| !is_valid(path, schema));
+    assert!(invalid.is_empty(), "{:#?}", invalid.keys());
+}
+
+#[test]
+fn every_property_has_a_description() {
+    assert_all(|path, schema| path.ends_with("[]") || schema["description"].is_string());
+}
+
+#[test]
+fn property_names_are_camel_case() {
+    let camel_case = Regex::new(r"^[A-Za-z]+(\.[a-z][A-Za-z0-9]*|\[\])*$").unwrap();
+    assert_all(|path, _| camel_case.is_match(path));
+}
+
+#[test]
+fn enum_values_are_pascal_case() {
+    let pascal_case = Regex::new("^[A-Z][A-Za-z0-9]*$").unwrap();
+    assert_all(|_, schema| {
+        schema["enum"].as_array().is_none_or(|values| {
+            let mut names = values.iter().filter_map(Value::as_str);
+            !values.iter().all(Value::is_null) && names.all(|it| pascal_case.is_match(it))
+        })
+    });
+}
+
+#[test]
+fn integers_are_signed_and_fit_their_type() {
+    let fits = |bound: &Value| {
+        let range = f64::from(i32::MIN)..=f64::from(i32::MAX);
+        bound.as_f64().is_some_and(|it| range.contains(&it))
+    };
+    assert_all(|_, schema| match schema["format"].as_str() {
+        Some("int32") => fits(&schema["minimum"]) && fits(&schema["maximum"]),
+        Some("int64") => true,
+        _ => schema["type"] != "integer",
+    });
+    let minimum = &schemas()["Database.status.groups[].epoch"]["minimum"];
+    assert_eq!(*minimum, json!(0.0));
+}
+
+#[test]
+fn an_optional_enum_has_the_description_of_its_field() {
+    let of_type = schemars::schema_for!(backlot_standard::manifest::DurabilityLevel).to_value();
+    let of_field = &schemas()["Database.spec.durability"];
+    assert_ne!(of_field["description"], of_type["description"]);
+}
+
+#[test]
+fn enums_of_the_standard_are_pascal_case_only_in_resources() {
+    let object = |value| json!({"member": "a", "verb": "b", "message": "c", "appliesTo": value});
+    let warning: Warning = serde_json::from_value(object("LeaderChange")).unwrap();
+    assert_eq!(warning.applies_to, Some(Disruption::LeaderChange));
+    assert_eq!(json!(warning), object("LeaderChange"));
+    assert_eq!(json!(Disruption::LeaderChange), "leaderChange");
+    assert!(serde_json::from_value::<Warning>(object("leaderChange")).is_err());
+}
+
+#[test]
+fn malformed_durations_and_schedules_fail_at_admission() {
+    let schemas = schemas();
+    for (path, valid, invalid) in [
+        (
+            "Database.spec.tls.duration",
+            ["90d", "1h30m", "60s"],
+            ["banana", "-1h", "10"],
+        ),
+        (
+            "Database.spec.backup.schedule",
+            ["0 2 * * SUN", "*/5 1-3,6 L * *", "@daily"],
+            ["nonsense", "0 0 2 * * *", "@reboot"],
+        ),
+    ] {
+        let pattern = Regex::new(schemas[path]["pattern"].as_str().unwrap()).unwrap();
+        assert_eq!(valid.map(|it| pattern.is_match(it)), [true; 3], "{path}");
+        assert_eq!(invalid.map(|it| pattern.is_match(it)), [false; 3], "{path}");
+    }
+}
+
+/// Extracts the Backlot objects from a YAML file, or from the code blocks of a Markdown file.
+fn manifests(text: &str) -> Vec<&str> {
+    let separator = Regex::new(r"(?m)^ *(```.*|---|EOF|.*<< ?'?EOF.*)$").unwrap();
+    let api_version = Regex::new(r"(?m)^ *apiVersion: backlot\.dev/").unwrap();
+    separator
+        .split(text)
+        .filter(|it| api_version.is_match(it))
+        .collect()
+}
+
+fn find_unknown(path: &str, value: &Value, schema: &Value, unknown: &mut Vec<String>) {
+    if schema["x-kubernetes-preserve-unknown-fields"] == true {
+        return;
+    }
+    if schema["enum"]
+        .as_array()
+        .is_some_and(|it| !it.contains(value))
+    {
+        unknown.push(format!("{path}: {value}"));
+    }
+    for item in value.as_array().into_iter().flatten() {
+        find_unknown(&format!("{path}[]"), item, &schema["items"], unknown);
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        let path = format!("{path}.{name}");
+        match schema["properties"]
+            .get(name)
+            .or(schema.get("additionalProperties"))
+        {
+            Some(schema) => find_unknown(&path, field, schema, unknown),
+            None => unknown.push(path),
+        }
+    }
+}
+
+#[test]
+fn examples_use_only_known_fields() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let files = ["examples", "docs"]
+        .into_iter()
+        .flat_map(|folder| fs::read_dir(root.join(folder)).unwrap())
+        .map(|entry| entry.unwrap().path())
+        .chain([root.join("README.md")])
+        .filter(|file| {
+            file.extension()
+                .is_some_and(|it| it == "md" || it == "yaml")
+        });
+    let schemas = schemas();
+    let mut unknown = vec![];
+    let mut count = 0;
+    for file in files {
+        let name = file.strip_prefix(&root).unwrap().display();
+        for manifest in manifests(&fs::read_to_string(&file).unwrap()) {
+            let mut object: BTreeMap<String, Value> = serde_norway::from_str(manifest)
+                .unwrap_or_else(|error| panic!("{name}: {error}\n{manifest}"));
+            assert_eq!(
+                object.remove("apiVersion").unwrap(),
+                "backlot.dev/v1beta1",
+                "{name}"
+            );
+            object.remove("metadata");
+            let kind = object.remove("kind").unwrap();
+            let kind = kind.as_str().unwrap();
+            assert!(schemas.contains_key(kind), "{name}: unknown kind {kind}");
+            find_unknown(
+                &format!("{name}: {kind}"),
+                &json!(object),
+                &schemas[kind],
+                &mut unknown,
+            );
+            count += 1;
+        }
+    }
+    assert!(count >= 20, "found only {count} examples");
+    assert!(unknown.is_empty(), "{unknown:#?}");
+}

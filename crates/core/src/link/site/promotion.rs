@@ -1,0 +1,54 @@
+//! Deleting a LocalDatabaseLink makes a Database an independent writer only if its owner has
+//! confirmed the promotion.
+//!
+//! The confirmation is an annotation of the Database, because owners must not be able to edit the
+//! hub's decisions in a LocalDatabaseLink. Its value is the link's UID, so that a leftover
+//! annotation has no effect on a later link.
+
+use backlot_api::labels::PROMOTE;
+use backlot_api::link::{LocalDatabaseLinkSpec, Phase};
+use kube::ResourceExt as _;
+
+use super::facts::{End, Facts};
+
+/// Whether the LocalDatabaseLink is being deleted and must wait for the annotation. A Database
+/// that is missing or being deleted never blocks the deletion.
+pub(super) fn blocks_deletion(facts: &Facts<'_>) -> bool {
+    let spec = &facts.half.spec;
+    facts.half.metadata.deletion_timestamp.is_some()
+        && facts.end.is_some_and(|end| {
+            end.promoted_link_uid.as_ref() != Some(&spec.link_uid) && would_promote(end, spec)
+        })
+}
+
+/// Whether leaving the link could create a new independent writer.
+fn would_promote(end: &End, spec: &LocalDatabaseLinkSpec) -> bool {
+    let record = end.record.as_ref();
+    // Deleting the LocalDatabaseLink of a different link does not affect the active one.
+    if record.is_some_and(|it| !it.is_over() && it.half.link_uid != spec.link_uid) {
+        return false;
+    }
+    // The record can be lost or outdated while the members are unreachable.
+    let is_confirmed = record.is_some_and(|it| end.has_confirmed(&it.view.link));
+    let is_held_by_decision = match spec.decision.phase {
+        Phase::Proposed => false,
+        Phase::Switching => true,
+        _ => spec.is_seeded(),
+    };
+    end.is_held()
+        || end.is_record_unreadable
+        || record.is_some_and(|it| !it.role().stands_alone())
+        || is_held_by_decision && !is_confirmed
+}
+
+/// The status message while the deletion is blocked.
+pub(super) fn instructions(facts: &Facts<'_>) -> String {
+    format!(
+        "deleting the LocalDatabaseLink requires a promotion, which loses unreplicated writes and \
+         does not fence the peer. To confirm, run: \
+         kubectl -n {} annotate --overwrite databases.backlot.dev {} {PROMOTE}={}",
+        facts.half.namespace().unwrap_or_default(),
+        facts.half.name_any(),
+        facts.half.spec.link_uid
+    )
+}
