@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::{Database, DatabaseImage, DatabaseImageSpec, labels};
-use backlot_core::escrow::Escrow;
-use backlot_core::platform::Platform;
-use backlot_core::snapshot::{belongs_to, label};
-use backlot_core::{build, class, credentials, names};
+use backlot_core::class;
+use backlot_core::model::names;
+use backlot_core::model::platform::Platform;
+use backlot_core::model::snapshot::{belongs_to, label};
+use backlot_core::planning::build;
+use backlot_core::security::credentials;
+use backlot_core::security::escrow::Escrow;
 use backlot_standard::layout::STATE_DIR;
 use backlot_standard::view::{ClusterView, SignedView};
 use clap::Args;

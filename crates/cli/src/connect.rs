@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::DatabaseImage;
-use backlot_core::{build, class, pods};
+use backlot_core::class;
+use backlot_core::model::pods;
+use backlot_core::planning::build;
 use clap::Args;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, ListParams, PostParams};

@@ -3,8 +3,8 @@
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::{DatabaseClass, DatabaseImage, Shared};
 use backlot_core::class::image_name_of;
-use backlot_core::preview::point_of_no_return;
-use backlot_core::quantity::show_bytes;
+use backlot_core::lifecycle::preview::point_of_no_return;
+use backlot_core::model::quantity::show_bytes;
 use backlot_standard::config::{Setting, SettingType};
 use backlot_standard::manifest::Manifest;
 use clap::Args;

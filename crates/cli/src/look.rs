@@ -1,7 +1,7 @@
 //! `logs`, `events` and `top`: all members of a Database at once.
 
 use anyhow::{Result, ensure};
-use backlot_core::quantity::about;
+use backlot_core::model::quantity::about;
 use backlot_plan::Inspections;
 use clap::Args;
 use k8s_openapi::api::core::v1::{Event, Pod};

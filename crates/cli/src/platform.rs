@@ -1,7 +1,7 @@
 //! Reads the installation's pod defaults, for the pods that the CLI creates itself.
 
 use anyhow::{Context as _, Result};
-use backlot_core::platform::Platform;
+use backlot_core::model::platform::Platform;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, Client};
 

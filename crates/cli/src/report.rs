@@ -17,7 +17,7 @@ pub fn text(report: &Report) -> String {
 
 #[cfg(test)]
 mod tests {
-    use backlot_core::preview::{Action, Preview, Step, WriteGap};
+    use backlot_core::lifecycle::preview::{Action, Preview, Step, WriteGap};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, DatabaseOperation};
-use backlot_core::quantity::show_bytes;
+use backlot_core::model::quantity::show_bytes;
 use backlot_plan::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -186,7 +186,7 @@ fn row(
         (state, None) => state,
     };
     // A record is ahead of its pod while that is replaced.
-    let runs = pod.map_or(member.revision, backlot_core::pods::revision);
+    let runs = pod.map_or(member.revision, backlot_core::model::pods::revision);
     let revision = group.revisions.iter().find(|it| it.number == runs);
     let claim = seen.claims.iter().find(|claim| claim.name_any() == *name);
     let size = claim.and_then(|it| it.status.as_ref()?.capacity.as_ref()?.get("storage"));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use backlot_api::link::{DatabaseLink, LocalDatabaseLink, Side};
 use backlot_core::link::hub::step;
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
 use backlot_testkit::api_server::ApiServer;
 use jiff::Timestamp;
 use kube::ResourceExt as _;

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use backlot_operator::metrics::Metrics;
+use backlot_operator::runtime::metrics::Metrics;
 use backlot_operator::settings::Settings;
 use backlot_testkit::api_server::{ApiServer, Refused};
 use backlot_testkit::simulated::Cluster;

@@ -19,10 +19,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 use serde_json::Value;
 
-use crate::conditions::{self, Conditions as _};
-use crate::founding_record::FoundingRecord;
-use crate::reason::counted;
-use crate::snapshot::{ImageFacts, UsableImage, annotation};
+use crate::model::conditions::{self, Conditions as _};
+use crate::model::reason::counted;
+use crate::model::snapshot::{ImageFacts, UsableImage, annotation};
+use crate::records::bootstrap_record::FoundingRecord;
 
 /// Whether an earlier operator refused the image for a standard version that this one supports.
 pub fn needs_reinspection(version: &InspectedVersion) -> bool {

@@ -10,7 +10,7 @@ use backlot_api::labels::UNLINK;
 use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_core::health;
 use backlot_core::link::hub::step;
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes::WriteOutcome;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::{DatabaseClass, DatabaseImage, labels};
-use backlot_core::names;
-use backlot_core::snapshot::OperatorFacts;
+use backlot_core::model::names;
+use backlot_core::model::snapshot::OperatorFacts;
 use backlot_kubeio::cache::{self, Key};
 use backlot_kubeio::controller::{Controller, touch_when_leading, work};
 use backlot_kubeio::deadline;
@@ -21,24 +21,25 @@ use kube::runtime::watcher::Config;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::accounts::Accounts;
-use crate::acts::Acts;
-use crate::agents::NetworkAgents;
-use crate::caches::Caches;
-use crate::class::{Classes, Inspector};
-use crate::context::{LostImages, Operator};
-use crate::declared::Declared;
-use crate::links::Links;
-use crate::metrics::Metrics;
-use crate::protection::{Protection, Stores};
-use crate::protection_outcomes::restored;
-use crate::queues::Queues;
-use crate::quota_status::Quotas;
-use crate::reconcile::Databases;
-use crate::routes::Routes;
+use crate::agent_client::agents::NetworkAgents;
+use crate::controllers::accounts::Accounts;
+use crate::controllers::backup::outcomes::restored;
+use crate::controllers::backup::{Protection, Stores};
+use crate::controllers::class::{Classes, Inspector};
+use crate::controllers::database::reconcile::Databases;
+use crate::controllers::database_object::Declared;
+use crate::controllers::links::Links;
+use crate::controllers::operation::Acts;
+use crate::controllers::quota_status::Quotas;
+use crate::controllers::routes::Routes;
+use crate::runtime::caches::Caches;
+use crate::runtime::context::{LostImages, Operator};
+use crate::runtime::metrics::Metrics;
+use crate::runtime::queues::Queues;
+use crate::runtime::server;
+use crate::runtime::watch::{touching, watch_kind};
+use crate::security::metrics_certificate;
 use crate::settings::Settings;
-use crate::watch::{touching, watch_kind};
-use crate::{monitor, server};
 
 /// Name of the Lease of the operator's replicas.
 const LEASE: &str = "backlot-operator";
@@ -86,7 +87,7 @@ pub async fn run_with(
             control_plane: settings.control_plane,
             exposure: settings.exposure.clone(),
             platform: settings.platform.clone().into(),
-            monitor: monitor::fingerprint(&client, &settings).await?,
+            monitor: metrics_certificate::fingerprint(&client, &settings).await?,
         },
     );
     operator.replace_after = Duration::from_secs(settings.replace_after.into());

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use backlot_core::platform::Platform;
-use backlot_core::snapshot::ExposurePolicy;
+use backlot_core::model::platform::Platform;
+use backlot_core::model::snapshot::ExposurePolicy;
 use clap::Parser;
 
 /// One operator for every database.

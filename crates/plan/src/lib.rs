@@ -10,13 +10,14 @@ use backlot_api::Reason;
 use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, Shared, labels};
 use backlot_core::class::{self, Recorded};
-use backlot_core::platform::{Allow, Platform};
-use backlot_core::quantity::{self, show_bytes};
-use backlot_core::snapshot::{
+use backlot_core::lifecycle::validate;
+use backlot_core::model::names;
+use backlot_core::model::platform::{Allow, Platform};
+use backlot_core::model::quantity::{self, show_bytes};
+use backlot_core::model::snapshot::{
     Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
 };
-use backlot_core::wanted::Wanted;
-use backlot_core::{names, validate};
+use backlot_core::planning::desired::Wanted;
 use backlot_standard::status::Inspection;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use backlot_core::preview::{Action, Preview, Step, WriteGap};
-use backlot_core::quantity::about;
+use backlot_core::lifecycle::preview::{Action, Preview, Step, WriteGap};
+use backlot_core::model::quantity::about;
 use serde::Serialize;
 
 /// Heads of [`Report::steps`].

@@ -3,8 +3,8 @@
 //! Invariants: bindings and conditions are made only from a ledger that is stored; a user is dropped only for an Account that
 //! is being deleted, and one whose Account has vanished is locked; an Account that is refused holds up no other.
 
-mod lent;
-mod life;
+mod lifecycle;
+mod secret_refs;
 
 use backlot_api::Reason;
 use backlot_api::database::BindingReference;
@@ -17,14 +17,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::build::{self, Kind, Login, Object};
-use crate::ledger::{Entry, Ledger};
-use crate::plan::{Target, Write};
-use crate::reason::{Refusal, ready, refuse};
-use crate::snapshot::{Snapshot, named};
-use crate::wanted::Wanted;
-use crate::{credentials, exposure, gates, names, objects};
-pub use lent::slim_lent;
+use crate::lifecycle::objects;
+use crate::model::reason::{Refusal, ready, refuse};
+use crate::model::snapshot::{Snapshot, named};
+use crate::model::{gates, names};
+use crate::network::exposure;
+use crate::planning::build::{self, Kind, Login, Object};
+use crate::planning::desired::Wanted;
+use crate::planning::plan::{Target, Write};
+use crate::records::ledger::{Entry, Ledger};
+use crate::security::credentials;
+pub use secret_refs::slim_lent;
 
 /// What decisions about the accounts of one Database may use.
 pub struct Facts<'a> {
@@ -109,9 +112,10 @@ pub fn step(facts: &Facts<'_>) -> Step {
             });
         let is_bound = binding.is_some() && write.is_none();
         step.writes.extend(write);
-        let outcome = life::advance(facts, (account, is_bound), &mut ledger, &mut step.due);
+        let outcome = lifecycle::advance(facts, (account, is_bound), &mut ledger, &mut step.due);
         // No overlap waits for copies: another namespace would decide how long an old password holds.
-        let copied = binding.and_then(|it| lent::copy(facts, account, &it, &mut step.copies));
+        let copied =
+            binding.and_then(|it| secret_refs::copy(facts, account, &it, &mut step.copies));
         let outcome = outcome.and_then(|it| copied.map_or(Ok(it), Err));
         // The news of the ledger's write brings the next look.
         if own(&ledger) == entry {

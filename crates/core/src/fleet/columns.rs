@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::quantity::about;
+use crate::model::quantity::about;
 
 /// Heads of [`database`].
 pub const DATABASE: [&str; 9] = [

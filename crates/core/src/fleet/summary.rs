@@ -14,7 +14,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use serde_json::json;
 
-use crate::{gates, stopping};
+use crate::lifecycle::stopping;
+use crate::model::gates;
 
 /// Most labels and settings of an entry.
 const MOST_KEYS: usize = 64;

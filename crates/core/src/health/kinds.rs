@@ -15,8 +15,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{Conditions, Health, HealthRules};
 use crate::fleet::rollout;
-use crate::origin::{self};
-use crate::reason::NEEDS_A_PERSON;
+use crate::model::reason::NEEDS_A_PERSON;
+use crate::records::origin;
 
 /// How long a Database must be blocked before it is stalled: the cause may be transient.
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);

@@ -10,11 +10,11 @@ use backlot_api::Reason;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::conditions::is_derived;
-pub use crate::conditions::{
+use crate::model::conditions::is_derived;
+pub use crate::model::conditions::{
     Conditions, RECONCILING, STALLED, WRITE_REJECTED, is_managed, is_rejection,
 };
-use crate::reason::truncate;
+use crate::model::reason::truncate;
 
 /// The controller that made a write. Each has its own condition, so none clears that of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use backlot_api::{DatabaseAccount, Shared};
 use backlot_core::accounts::{self, Facts};
-use backlot_core::plan::Write;
-use backlot_core::validate;
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::plan::Write;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;

@@ -1,9 +1,9 @@
 //! One-shot acts: recorded before anybody is asked, done once, given up when they come too late.
 
 use backlot_api::DatabaseOperation;
-use backlot_core::acts::{self, Facts, Step};
-use backlot_core::snapshot::{Observed, Question, Snapshot};
-use backlot_core::validate;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Observed, Question, Snapshot};
+use backlot_core::operation::{self, Facts, Step};
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ fn step(world: &World, operation: &mut DatabaseOperation) -> Step {
     let wanted = validate::routed(&snapshot).unwrap();
     let decide = |snapshot: &Snapshot, operation: &DatabaseOperation| {
         let database = Some((snapshot, Some(&wanted)));
-        acts::step(
+        operation::step(
             Facts {
                 database,
                 others: &[],

@@ -2,10 +2,11 @@
 
 use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
-use backlot_core::plan::{Activity, ActivityKind, Plan};
-use backlot_core::snapshot::{Observed, Snapshot};
-use backlot_core::validate::{Refusal, Validation};
-use backlot_core::{reconcile, status, validate};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::lifecycle::validate::{Refusal, Validation};
+use backlot_core::model::snapshot::{Observed, Snapshot};
+use backlot_core::planning::plan::{Activity, ActivityKind, Plan};
 use backlot_standard::operation::OperationState;
 use backlot_standard::result::Role;
 use backlot_standard::status::{Blocked, MemberStatus};

@@ -2,9 +2,10 @@
 
 use backlot_api::job::Task;
 use backlot_api::{DatabaseBackup, Shared};
-use backlot_core::protection::mover::Work;
-use backlot_core::protection::{self, Act, probes};
-use backlot_core::{routes, validate};
+use backlot_core::backup::mover::Work;
+use backlot_core::backup::{self, Act, probes};
+use backlot_core::lifecycle::validate;
+use backlot_core::network::routes;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -366,8 +367,7 @@ fn a_store_is_tried_after_each_edit_and_until_it_works() {
             .next()
         {
             Some(Act::Start(mover)) => {
-                let mut new: Pod =
-                    read(protection::mover_pod(&mover, 1, &scene.snapshot().operator));
+                let mut new: Pod = read(backup::mover_pod(&mover, 1, &scene.snapshot().operator));
                 let ended = json!({"exitCode": 0, "message": tries.next().unwrap().to_string(), "finishedAt": now});
                 new.status = read(
                     json!({"containerStatuses": [{"name": "mover", "state": {"terminated": ended}}]}),

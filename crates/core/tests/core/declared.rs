@@ -1,8 +1,8 @@
 //! Declared objects are applied once, compared afterwards, and dropped only with consent and proof. Every first answer is lost.
 
 use backlot_api::DatabaseObject;
-use backlot_core::declared::{Facts, Step};
-use backlot_core::validate;
+use backlot_core::database_object::{Facts, Step};
+use backlot_core::lifecycle::validate;
 use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 

@@ -1,7 +1,7 @@
 //! Where members elect their leader, the operator learns of it, and asks before anybody goes who votes.
 
 use backlot_api::Reason;
-use backlot_core::plan::Plan;
+use backlot_core::planning::plan::Plan;
 use backlot_standard::manifest::DurabilityLevel;
 use serde_json::json;
 

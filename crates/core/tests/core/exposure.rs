@@ -1,7 +1,8 @@
 //! Clients outside are let in as far as it was asked for and allowed, and nothing of it stays afterwards.
 
-use backlot_core::keyring::Keyring;
-use backlot_core::{reconcile, status, validate};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::records::keyring::Keyring;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Founding happens once, by the member that was recorded before it was told to.
 
-use backlot_core::plan::Write;
+use backlot_core::planning::plan::Write;
 use serde_json::json;
 
 use crate::world::{Fault, Shape, World};

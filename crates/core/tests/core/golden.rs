@@ -7,9 +7,10 @@ use std::path::Path;
 use std::{env, fs};
 
 use backlot_api::Database;
-use backlot_core::plan::{Operation, Plan, Write};
-use backlot_core::snapshot::Snapshot;
-use backlot_core::{reconcile, validate};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::Snapshot;
+use backlot_core::planning::plan::{Operation, Plan, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -2,8 +2,9 @@
 
 use backlot_api::database::DatabaseStatus;
 use backlot_api::labels;
-use backlot_core::snapshot::{Observed, Snapshot};
-use backlot_core::{reconcile, status, validate};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_standard::operation::{Act, OperationState};
 use backlot_standard::result::Exit;
 use backlot_standard::status::EnginePhase;

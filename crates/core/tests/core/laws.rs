@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use backlot_api::DatabaseSpec;
-use backlot_core::plan::Write;
-use backlot_core::validate;
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::plan::Write;
 use backlot_standard::request::MemberState;
 use proptest::prelude::*;
 use serde_json::json;

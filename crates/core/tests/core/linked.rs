@@ -2,10 +2,11 @@
 
 use backlot_api::job::Task;
 use backlot_api::link::{LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkStatus};
+use backlot_core::backup::archiver;
+use backlot_core::lifecycle::validate;
 use backlot_core::link::site::{self, End, Facts, Step};
-use backlot_core::link_record::LinkRecord;
-use backlot_core::protection::archiver;
-use backlot_core::{names, validate};
+use backlot_core::model::names;
+use backlot_core::records::link_record::LinkRecord;
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Service;

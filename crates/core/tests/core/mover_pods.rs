@@ -1,8 +1,8 @@
 //! The credentials and the network access of movers and masking pods.
 
 use backlot_api::job::{TOKEN, Task};
-use backlot_core::protection::mover::{Mover, Work};
-use backlot_core::protection::mover_pod;
+use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::mover_pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt as _};
 use serde_json::{Value, json};

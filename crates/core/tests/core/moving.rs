@@ -166,7 +166,7 @@ fn volumes_grow_by_one_step_for_one_report_and_up_to_their_limit() {
     let sizes = |world: &mut World| {
         world.settle_with_crashes(1);
         let size = |claim| {
-            backlot_core::quantity::bytes(
+            backlot_core::model::quantity::bytes(
                 &json!(claim)["status"]["capacity"]["storage"]
                     .as_str()
                     .unwrap()

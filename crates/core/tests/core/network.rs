@@ -1,6 +1,7 @@
 //! Who may connect to members.
 
-use backlot_core::{build, validate};
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::build;
 use backlot_standard::manifest::PortPurpose;
 use serde_json::json;
 

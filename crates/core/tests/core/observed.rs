@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use backlot_api::database::{BootstrapMember, DatabaseStatus, GroupStatus, MemberRecord};
 use backlot_api::{Database, labels};
-use backlot_core::build;
-use backlot_core::snapshot::{Answers, ImageFacts, Objects, Observed, Snapshot};
-use backlot_core::validate;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Answers, ImageFacts, Objects, Observed, Snapshot};
+use backlot_core::planning::build;
 use backlot_standard::operation::OperationReport;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::{
@@ -352,7 +352,7 @@ impl Seen {
         meta: &dyn Fn(&str, &Value) -> Value,
     ) {
         for (index, volume) in self.shape.image().manifest.volumes.iter().enumerate() {
-            let claim = backlot_core::names::claim(&member.name(), &volume.name, index == 0);
+            let claim = backlot_core::model::names::claim(&member.name(), &volume.name, index == 0);
             let ordinal = member.ordinal.to_string();
             let mut more =
                 json!({"labels": {labels::ORDINAL: ordinal, labels::VOLUME: volume.name}});

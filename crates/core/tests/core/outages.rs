@@ -2,9 +2,10 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind};
-use backlot_core::snapshot::Snapshot;
-use backlot_core::validate::Refusal;
-use backlot_core::{reconcile, status, validate};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::lifecycle::validate::Refusal;
+use backlot_core::model::snapshot::Snapshot;
 use jiff::SignedDuration;
 use serde_json::json;
 

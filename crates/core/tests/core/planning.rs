@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use backlot_core::preview::Action;
-use backlot_core::snapshot::Observed;
-use backlot_core::validate;
+use backlot_core::lifecycle::preview::Action;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::Observed;
 use backlot_standard::changes::Resource;
 use backlot_standard::verb::Verb;
 use proptest::prelude::*;

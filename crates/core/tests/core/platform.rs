@@ -1,9 +1,9 @@
 //! Pod defaults, CPU requests and the administrator's exceptions.
 
 use backlot_api::job::Task;
-use backlot_core::build;
-use backlot_core::protection::mover::{Mover, Work};
-use backlot_core::protection::{listing_pod, mover_pod};
+use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::{listing_pod, mover_pod};
+use backlot_core::planning::build;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -151,15 +151,15 @@ fn another_operator_image_replaces_only_pods_that_never_started() {
     only_a_pending_pod_is_replaced(snapshot);
 }
 
-fn only_a_pending_pod_is_replaced(mut snapshot: backlot_core::snapshot::Snapshot) {
+fn only_a_pending_pod_is_replaced(mut snapshot: backlot_core::model::snapshot::Snapshot) {
     let pending = &mut snapshot.objects.pods[1];
     pending.status = read(json!({"phase": "Pending"}));
     let name = pending.name_any();
     snapshot.agents.remove(&name);
-    let validation = backlot_core::validate::validate(&snapshot);
-    let writes = backlot_core::reconcile::plan(&snapshot, &validation).writes;
+    let validation = backlot_core::lifecycle::validate::validate(&snapshot);
+    let writes = backlot_core::database::reconcile::plan(&snapshot, &validation).writes;
     assert!(
-        matches!(&writes[..], [backlot_core::plan::Write::Delete { target, .. }] if target.name == name),
+        matches!(&writes[..], [backlot_core::planning::plan::Write::Delete { target, .. }] if target.name == name),
         "{writes:?}"
     );
 }
@@ -189,7 +189,7 @@ fn a_pull_error_names_the_secrets_and_their_namespace() {
         "status": {"initContainerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull", "message": "401"}}}]},
     }));
     assert_eq!(
-        backlot_core::pods::trouble(&pod).unwrap(),
+        backlot_core::model::pods::trouble(&pod).unwrap(),
         "ErrImagePull: 401. Check that each pull Secret (regcred) exists in namespace shop and is valid"
     );
 }

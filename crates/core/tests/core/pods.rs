@@ -1,9 +1,9 @@
 //! Pods that do not do what they should: each is told with its remedy, and holds up nobody else.
 
 use backlot_api::Reason;
-use backlot_core::plan::{stuck, working};
-use backlot_core::reconcile;
-use backlot_core::validate;
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::plan::{stuck, working};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 

@@ -2,8 +2,9 @@
 
 use backlot_api::job::Task;
 use backlot_api::{BackupStore, DatabaseBackup, labels};
-use backlot_core::protection::{self, Act, archiver};
-use backlot_core::{reconcile, validate};
+use backlot_core::backup::{self, Act, archiver};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
 use backlot_standard::backup::{LogState, LogStatus};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -138,7 +139,7 @@ fn a_log_protects_only_with_a_backup_after_its_begin_and_while_it_is_stored() {
         scene.snapshot().operator,
     );
     let wanted = archiver::wanted(&databases, scene.offers(), &operator);
-    let mut pod: Pod = read(protection::mover_pod(&wanted[0], 1, &operator));
+    let mut pod: Pod = read(backup::mover_pod(&wanted[0], 1, &operator));
     pod.status = read(json!({"phase": "Running"}));
     assert_eq!(archiver::acts(wanted, &[pod.clone().into()]), []);
     assert!(matches!(

@@ -2,9 +2,10 @@
 //! on pods, claims or Secrets.
 
 use backlot_api::Reason;
-use backlot_core::plan;
-use backlot_core::snapshot::{ImageFacts, Observed};
-use backlot_core::{reconcile, validate};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{ImageFacts, Observed};
+use backlot_core::planning::plan;
 use backlot_standard::operation::{Act, OperationState};
 use backlot_standard::result::{Blocker, Exit};
 use backlot_standard::verb::Verb;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use backlot_api::{Database, DatabaseClass, DatabaseImage, database_class::ClassVersion};
 use backlot_core::class::{self, Recorded};
-use backlot_core::snapshot::ImageFacts;
+use backlot_core::model::snapshot::ImageFacts;
 use backlot_standard::operation::OperationState;
 use backlot_standard::result::{Blocker, Exit, VerbError, VerbResult};
 use serde::Deserialize;
@@ -71,7 +71,7 @@ elections: none
 components: [{name: data}, {name: router, stateless: true}]
 volumes: [{name: data, path: /data}]
 ";
-    let image = backlot_core::snapshot::UsableImage {
+    let image = backlot_core::model::snapshot::UsableImage {
         manifest: manifest(two).into(),
         ..Shape::Leaderless.image()
     };
@@ -244,9 +244,9 @@ fn a_version_that_was_chosen_stays_when_the_class_learns_a_newer_one() {
 fn an_image_that_is_being_inspected_degrades_nothing() {
     let mut snapshot = World::new(Shape::Agent, json!({})).snapshot();
     snapshot.image = uninspected(&asked(None), Some(&acme(&["1"])));
-    let validation = backlot_core::validate::validate(&snapshot);
-    let plan = backlot_core::reconcile::plan(&snapshot, &validation);
-    let status = backlot_core::status::status(&snapshot, &validation, &plan);
+    let validation = backlot_core::lifecycle::validate::validate(&snapshot);
+    let plan = backlot_core::database::reconcile::plan(&snapshot, &validation);
+    let status = backlot_core::database::status::status(&snapshot, &validation, &plan);
     let verdicts: Vec<_> = status
         .conditions
         .iter()

@@ -2,9 +2,10 @@
 
 use backlot_api::job::Task;
 use backlot_api::{DatabaseOperation, labels};
-use backlot_core::plan::Write;
-use backlot_core::snapshot::Snapshot;
-use backlot_core::{reconcile, status, validate, view};
+use backlot_core::database::{reconcile, status, view};
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::Snapshot;
+use backlot_core::planning::plan::Write;
 use backlot_standard::tls::Stage;
 use jiff::SignedDuration;
 use kube::ResourceExt as _;

@@ -1,8 +1,8 @@
 //! What survives the loss of a namespace, or of the status of its objects.
 
 use backlot_api::{DatabaseBackup, labels};
-use backlot_core::escrow::Escrow;
-use backlot_core::receipt;
+use backlot_core::records::receipt;
+use backlot_core::security::escrow::Escrow;
 use k8s_openapi::ByteString;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};

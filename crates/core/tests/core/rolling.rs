@@ -1,8 +1,9 @@
 //! Rolling restarts: one member at a time, the leader last, and only while all others are well.
 
 use backlot_api::Reason;
-use backlot_core::snapshot::{Observed, Snapshot};
-use backlot_core::{reconcile, validate};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_standard::result::CanDisruptOutput;
 use serde_json::json;
 

@@ -1,9 +1,10 @@
 //! Routes to a leader go upwards only, and absence changes nothing.
 
 use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
-use backlot_core::plan::Write;
-use backlot_core::snapshot::{Observed, Snapshot};
-use backlot_core::{routes, validate};
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Observed, Snapshot};
+use backlot_core::network::routes;
+use backlot_core::planning::plan::Write;
 use backlot_standard::result::Role;
 use kube::ResourceExt;
 use serde_json::{Value, json};

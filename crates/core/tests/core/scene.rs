@@ -6,12 +6,12 @@ use backlot_api::job::Task;
 use backlot_api::{
     BackupStore, Database, DatabaseBackup, DatabaseOperation, Shared, VolumeSnapshot, labels,
 };
-use backlot_core::protection::mover::{Mover, Work};
-use backlot_core::protection::stores::Offers;
-use backlot_core::protection::{self, Act, Facts};
-use backlot_core::snapshot::{Counterpart, Observed, Snapshot};
-use backlot_core::staging;
-use backlot_core::validate;
+use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::stores::Offers;
+use backlot_core::backup::{self, Act, Facts};
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Counterpart, Observed, Snapshot};
+use backlot_core::records::staging;
 use backlot_standard::backup::{ArchiveReport, LogStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -128,7 +128,7 @@ impl Scene {
                 .filter(|it| staging::target(it).is_none()),
             trouble: None,
         };
-        protection::step(&facts).acts
+        backup::step(&facts).acts
     }
 
     /// Until nothing is written any more. The operator dies after every write.
@@ -166,7 +166,7 @@ impl Scene {
                 Some(Act::Stop(_)) => self.mover = None,
                 Some(Act::Start(mover)) => {
                     let mut pod: Pod =
-                        read(protection::mover_pod(&mover, 1, &self.snapshot().operator));
+                        read(backup::mover_pod(&mover, 1, &self.snapshot().operator));
                     pod.status = read(json!({"phase": "Running"}));
                     self.mover = Some((*mover, pod));
                     if let (Some(Task::CheckPresence(..)), Some(outcome)) =

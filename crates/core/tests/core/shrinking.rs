@@ -1,7 +1,7 @@
 //! Shrinking: who leaves, what proves it, and what becomes of the volume.
 
-use backlot_core::plan::Plan;
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
+use backlot_core::planning::plan::Plan;
 use backlot_standard::operation::OperationState;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::{EngineMember, MembershipOutput};
@@ -171,8 +171,8 @@ fn leaving(shape: Shape, list: &Observed<MembershipOutput>) -> Plan {
         let answers = &mut snapshot.answers.memberships;
         answers.insert(witness.into(), list.clone());
     }
-    let wanted = backlot_core::validate::check(&snapshot).unwrap();
-    backlot_core::reconcile::follow(&snapshot, &wanted)
+    let wanted = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
+    backlot_core::database::reconcile::follow(&snapshot, &wanted)
 }
 
 fn listed(ids: &[(Option<&str>, &str)]) -> Observed<MembershipOutput> {
@@ -252,8 +252,8 @@ fn a_ghost_that_could_be_a_member_without_engine_id_is_no_proof() {
         let answers = &mut snapshot.answers.memberships;
         answers.insert(witness.into(), list.clone());
     }
-    let wanted = backlot_core::validate::check(&snapshot).unwrap();
-    let plan = backlot_core::reconcile::follow(&snapshot, &wanted);
+    let wanted = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
+    let plan = backlot_core::database::reconcile::follow(&snapshot, &wanted);
     assert_eq!(
         reasons(&plan),
         [
@@ -400,8 +400,8 @@ fn a_member_has_left_only_when_two_that_stay_say_so() {
         let answers = [("orders-0", listed(&others)), ("orders-1", second)];
         let answers = answers.map(|(name, list)| (name.to_owned(), list));
         snapshot.answers.memberships.extend(answers);
-        let wanted = backlot_core::validate::check(&snapshot).unwrap();
-        let plan = backlot_core::reconcile::follow(&snapshot, &wanted);
+        let wanted = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
+        let plan = backlot_core::database::reconcile::follow(&snapshot, &wanted);
         let state = plan.groups[0].members[2].state;
         assert_eq!(state == MemberState::Left, has_left, "{:?}", reasons(&plan));
     }

@@ -1,8 +1,9 @@
 //! `spec.stopped`, and restarts that people order.
 
 use backlot_api::DatabaseOperation;
-use backlot_core::plan::Write;
-use backlot_core::{reconcile, validate};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::plan::Write;
 use serde_json::{Value, json};
 
 use crate::world::{Shape, World, from};

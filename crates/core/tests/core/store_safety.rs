@@ -3,9 +3,10 @@
 use backlot_api::Reason;
 use backlot_api::job::Task;
 use backlot_api::labels;
-use backlot_core::plan::{Plan, Write};
-use backlot_core::protection::{Act, archiver, probes};
-use backlot_core::{reconcile, status, validate};
+use backlot_core::backup::{Act, archiver, probes};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::planning::plan::{Plan, Write};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! TLS comes, goes and is renewed; `world::doors` has the laws.
 
-use backlot_core::keyring::Keyring;
+use backlot_core::records::keyring::Keyring;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 

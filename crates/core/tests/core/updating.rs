@@ -2,8 +2,9 @@
 //! does not come back stops the rest, and reverting repairs it.
 
 use backlot_api::Reason;
-use backlot_core::snapshot::{Snapshot, UsableImage};
-use backlot_core::{reconcile, validate};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{Snapshot, UsableImage};
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;

@@ -1,7 +1,7 @@
 //! Upgrades to another release line: what is refused, what waits, and how long the way back is open.
 
 use backlot_api::DatabaseClass;
-use backlot_core::snapshot::UsableImage;
+use backlot_core::model::snapshot::UsableImage;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};

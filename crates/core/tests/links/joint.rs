@@ -2,7 +2,7 @@
 
 use backlot_api::link::{Family, Flow, LinkRole, Phase, Side};
 use backlot_core::link::hub::step;
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 

@@ -6,7 +6,7 @@ use backlot_api::link::{
 };
 use backlot_core::link::hub;
 use backlot_core::link::site::{self, End, Facts, Member, Step};
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
 use backlot_member::view::may_follow;
 use backlot_standard::link::{LinkOutput, LinkReport, LinkView, Seed};
 use jiff::{SignedDuration, Timestamp};

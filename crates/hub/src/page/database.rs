@@ -11,7 +11,7 @@ use backlot_api::fleet::{Address, FleetDatabase};
 use backlot_api::{Database, DatabaseBackup, DatabaseStatus, labels};
 use backlot_core::fleet::columns::{age, member_ratio, or_dash};
 use backlot_core::fleet::summary;
-use backlot_core::quantity::{about, show_bytes};
+use backlot_core::model::quantity::{about, show_bytes};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::item::Item;
 use http::StatusCode;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_core::quantity;
+use backlot_core::model::quantity;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use backlot_api::DatabaseRollout;
 use backlot_api::rollout::{Canaries, DEFAULT_SOAK, Limits, Phase};
 use backlot_core::fleet::columns::{self, age};
 use backlot_core::fleet::rollout::{Order, is_over};
-use backlot_core::names::is_dns_label;
+use backlot_core::model::names::is_dns_label;
 use jiff::Timestamp;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt as _};

@@ -10,7 +10,7 @@ use axum::Form;
 use axum::extract::{FromRequestParts, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use backlot_api::fleet::Address;
-use backlot_core::names::is_dns_label;
+use backlot_core::model::names::is_dns_label;
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::fleet::FleetDatabase;
 use backlot_api::{Database, DatabaseClass};
 use backlot_core::fleet::summary;
-use backlot_core::names::is_dns_label;
+use backlot_core::model::names::is_dns_label;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::deadline::{WATCH_SECONDS, is_watch, with_deadlines};
 use backlot_kubeio::item::Item;

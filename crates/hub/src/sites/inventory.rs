@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backlot_api::fleet::Source;
 use backlot_api::labels;
-use backlot_core::names::is_dns_label;
+use backlot_core::model::names::is_dns_label;
 use backlot_kubeio::cache::{self, Cache, FirstList, Grouping, Rules};
 use backlot_kubeio::item::Item;
 use k8s_openapi::api::core::v1::Secret;

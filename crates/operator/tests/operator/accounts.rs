@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backlot_api::{DatabaseAccount, labels};
-use backlot_core::ledger::Ledger;
+use backlot_core::records::ledger::Ledger;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
-use backlot_operator::accounts::Accounts;
+use backlot_operator::controllers::accounts::Accounts;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backlot_api::{Database, DatabaseOperation};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
-use backlot_operator::acts::Acts;
+use backlot_operator::controllers::operation::Acts;
 use backlot_standard::manifest::Elections;
 use backlot_testkit::fault::{Fault, When};
 use http::Method;

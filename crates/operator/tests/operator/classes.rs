@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use backlot_api::DatabaseClass;
-use backlot_operator::class::{Inspector, reconcile};
+use backlot_operator::controllers::class::{Inspector, reconcile};
 use backlot_standard::manifest::Elections;
 use backlot_testkit::api_server::{ApiServer, Connection};
 use backlot_testkit::fake_agent::FakeImage;

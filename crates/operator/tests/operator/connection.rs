@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use backlot_core::build::SecretOrder;
-use backlot_operator::connection::{Identity, Peer};
-use backlot_operator::pki;
+use backlot_core::planning::build::SecretOrder;
+use backlot_operator::agent_client::connection::{Identity, Peer};
+use backlot_operator::security::pki;
 use backlot_standard::layout::names;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

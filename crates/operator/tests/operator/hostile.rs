@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backlot_api::{Database, DatabaseClass, DatabaseImage, labels};
 use backlot_operator::Queues;
-use backlot_operator::caches::Caches;
+use backlot_operator::runtime::caches::Caches;
 use backlot_standard::manifest::Elections;
 use backlot_testkit::api_server::ApiServer;
 use backlot_testkit::fault::{Fault, When};

@@ -1,10 +1,10 @@
 //! Whichever request fails on the way to a certificate of cert-manager, the one that is stored is for the key that is stored.
 
-use backlot_core::build::Kind;
-use backlot_core::keyring::{Keyring, Order, Step, Terms};
-use backlot_core::plan::{Target, Write};
+use backlot_core::planning::build::Kind;
+use backlot_core::planning::plan::{Target, Write};
+use backlot_core::records::keyring::{Keyring, Order, Step, Terms};
 use backlot_kubeio::writes::WriteOutcome;
-use backlot_operator::apply::Writer;
+use backlot_operator::controllers::database::apply::Writer;
 use backlot_standard::tls::Stage;
 use backlot_testkit::api_server::ApiServer;
 use backlot_testkit::fault::{Fault, When};

@@ -3,8 +3,8 @@
 use backlot_api::{Database, DatabaseQuota};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
-use backlot_operator::caches::Caches;
-use backlot_operator::quota_status::Quotas;
+use backlot_operator::controllers::quota_status::Quotas;
+use backlot_operator::runtime::caches::Caches;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
@@ -107,7 +107,8 @@ async fn usage_is_written_only_when_it_or_the_generation_changes() {
     let mut world = three(json!({})).await;
     let footprint = world.database().status.unwrap().footprint.unwrap();
     let status = |generation: i64, members: u64| {
-        let memory = backlot_core::quantity::show_bytes(footprint.memory_bytes / 3 * members);
+        let memory =
+            backlot_core::model::quantity::show_bytes(footprint.memory_bytes / 3 * members);
         let used = json!({"members": members, "memory": memory, "storage": format!("{members}Gi")});
         json!({"observedGeneration": generation, "used": used})
     };

@@ -10,13 +10,13 @@ use backlot_api::{
 use backlot_core::link::hub::new_half;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
-use backlot_operator::accounts::Accounts;
-use backlot_operator::acts::Acts;
-use backlot_operator::class::{Classes, Inspector};
-use backlot_operator::declared::Declared;
-use backlot_operator::links::Links;
-use backlot_operator::protection::{Protection, Stores};
-use backlot_operator::routes::Routes;
+use backlot_operator::controllers::accounts::Accounts;
+use backlot_operator::controllers::backup::{Protection, Stores};
+use backlot_operator::controllers::class::{Classes, Inspector};
+use backlot_operator::controllers::database_object::Declared;
+use backlot_operator::controllers::links::Links;
+use backlot_operator::controllers::operation::Acts;
+use backlot_operator::controllers::routes::Routes;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
@@ -234,7 +234,7 @@ fn change_service(world: &World) {
         .server
         .edit(
             NAMESPACE,
-            &backlot_core::names::members_service(NAME),
+            &backlot_core::model::names::members_service(NAME),
             change,
         )
         .unwrap();

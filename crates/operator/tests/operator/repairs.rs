@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use backlot_kubeio::cache::Key;
-use backlot_operator::reconcile::reconcile;
+use backlot_operator::controllers::database::reconcile::reconcile;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use kube::ResourceExt;
 use serde_json::json;

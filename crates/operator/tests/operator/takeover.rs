@@ -7,7 +7,7 @@ use std::pin::pin;
 use backlot_api::DatabaseImage;
 use backlot_api::database::DatabaseSpec;
 use backlot_kubeio::cache::Key;
-use backlot_operator::reconcile::reconcile;
+use backlot_operator::controllers::database::reconcile::reconcile;
 use backlot_standard::manifest::DurabilityLevel;
 use backlot_testkit::fault::Recorded;
 use kube::ResourceExt;

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::link::{DatabaseLink, Flow, LinkRole, Phase};
-use backlot_core::link_record::LinkRecord;
-use backlot_core::names;
+use backlot_core::model::names;
+use backlot_core::records::link_record::LinkRecord;
 use backlot_testkit::simulated::Workload as _;
 
 use super::any_family::{STRANDED, beside, password_unseen, release};

@@ -57,7 +57,7 @@ impl Order {
             Self::Promote => json!({"spec": {"canaries": {"pauseAfter": false}}}),
             Self::Retry => {
                 let state = json!([rollout.metadata.generation, spec.retry_request_id]);
-                json!({"spec": {"retryRequestId": crate::gates::hash(&state)}})
+                json!({"spec": {"retryRequestId": crate::model::gates::hash(&state)}})
             }
             Self::Rollback => json!({"spec": {"rollback": true, "paused": false}}),
             // The list is written whole, and must not lose what somebody else adds meanwhile.

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::scene::Scene;
 use super::wave::{canaries_missing, may_be_canary};
-use crate::reason::{Activity, counted, paused, stuck, working};
+use crate::model::reason::{Activity, counted, paused, stuck, working};
 
 type Gate = fn(&Scene<'_>, &DatabaseRolloutStatus) -> Option<Activity>;
 

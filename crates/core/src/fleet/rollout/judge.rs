@@ -21,8 +21,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::scene::{Scene, has_labels};
-use crate::gates;
-use crate::reason::NEEDS_A_PERSON;
+use crate::model::gates;
+use crate::model::reason::NEEDS_A_PERSON;
 
 /// How long one may be unwell without halting all: nodes are drained amid rollouts, too. No wave begins meanwhile.
 const GRACE: SignedDuration = SignedDuration::from_mins(2);

@@ -21,7 +21,7 @@ pub use command::Order;
 pub use edit::{Edit, Values, keep_what_others_set, version_with};
 pub use scene::{DryRun, Fleet};
 
-use crate::reason::{Activity, stuck};
+use crate::model::reason::{Activity, stuck};
 use scene::{Scene, has_labels};
 
 /// Most Databases of one DatabaseRollout: its status must fit into one object.

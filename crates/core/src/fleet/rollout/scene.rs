@@ -14,8 +14,8 @@ use kube::core::{Selector, SelectorExt as _};
 
 use super::edit::{Edit, Values};
 use crate::fleet::query::Filter;
-use crate::reason::{Activity, stuck};
-use crate::{calendar, gates};
+use crate::model::reason::{Activity, stuck};
+use crate::model::{calendar, gates};
 
 /// What the hub knows at one moment.
 #[derive(Clone, Debug, Default)]

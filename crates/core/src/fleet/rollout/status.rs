@@ -5,8 +5,8 @@ use backlot_api::Reason;
 use backlot_api::rollout::{DatabaseRolloutStatus, Phase};
 use jiff::Timestamp;
 
-use crate::reason::{Activity, ActivityKind, truncate};
-use crate::status::{conditions, verdict};
+use crate::database::status::{conditions, verdict};
+use crate::model::reason::{Activity, ActivityKind, truncate};
 
 /// Writes progress, summary and conditions; without an activity it is complete.
 pub(super) fn write(

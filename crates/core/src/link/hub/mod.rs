@@ -19,8 +19,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::door::ADDRESSES;
-use crate::snapshot::Observed;
+use crate::model::snapshot::Observed;
+use crate::network::link_endpoint::ADDRESSES;
 use scene::Scene;
 
 /// What is to be written.

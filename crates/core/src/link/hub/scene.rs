@@ -8,8 +8,8 @@ use backlot_api::link::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
-use crate::gates;
-use crate::snapshot::Observed;
+use crate::model::gates;
+use crate::model::snapshot::Observed;
 
 /// A status that is older says nothing: sites renew theirs every minute.
 const FRESH: SignedDuration = SignedDuration::from_mins(3);

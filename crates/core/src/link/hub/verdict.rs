@@ -6,8 +6,8 @@ use jiff::SignedDuration;
 
 use super::decide::{may_force, may_reseed};
 use super::scene::{Obstacle, Scene};
+use crate::database::status::{conditions, verdict};
 use crate::fleet::summary::line;
-use crate::status::{conditions, verdict};
 
 /// Time that sites have to take up a decision.
 const STEP: SignedDuration = SignedDuration::from_secs(30);

@@ -14,11 +14,12 @@ use backlot_standard::result::Role;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use crate::door;
-use crate::link_record::LinkRecord;
-use crate::snapshot::{ExposurePolicy, Snapshot};
-use crate::wanted::Wanted;
-use crate::{cluster, origin};
+use crate::model::snapshot::{ExposurePolicy, Snapshot};
+use crate::network::link_endpoint;
+use crate::planning::cluster;
+use crate::planning::desired::Wanted;
+use crate::records::link_record::LinkRecord;
+use crate::records::origin;
 
 /// Reason and message.
 pub(super) type Refusal = (Reason, String);
@@ -169,7 +170,7 @@ impl End {
                 .any(|it| matches!(it.state, LogState::Behind(_))),
             policy: snapshot.operator.exposure.clone(),
             addresses: door
-                .and_then(|it| door::addresses(it, snapshot, wanted))
+                .and_then(|it| link_endpoint::addresses(it, snapshot, wanted))
                 .unwrap_or_default(),
             record,
             members: members.collect(),
@@ -278,7 +279,8 @@ impl<'a> Facts<'a> {
         let granted = self
             .grant_for(&record.half)
             .and_then(|it| it.endpoint.clone());
-        record.door = granted.filter(|it| is_open && door::why_not(it, &end.policy).is_none());
+        record.door =
+            granted.filter(|it| is_open && link_endpoint::why_not(it, &end.policy).is_none());
         record.view.addresses = if record.view.link.dials() {
             record.half.peer_addresses.clone()
         } else {

@@ -8,7 +8,7 @@ use backlot_standard::link::{LinkReport, Seed};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts};
-use crate::link_record::{JOINED, LinkRecord};
+use crate::records::link_record::{JOINED, LinkRecord};
 
 /// The record one step on.
 pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> LinkRecord {

@@ -12,7 +12,7 @@ mod role;
 use backlot_api::Reason;
 use backlot_api::link::{LocalDatabaseLinkStatus, Phase};
 
-use crate::link_record::{Keys, LinkRecord};
+use crate::records::link_record::{Keys, LinkRecord};
 use facts::Refusal;
 pub use facts::{End, Facts, Member, select_grant};
 

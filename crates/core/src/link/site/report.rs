@@ -8,9 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::facts::{End, Facts, Member, Refusal};
 use super::promotion;
-use crate::door;
-use crate::link_record::LinkRecord;
-use crate::status::{conditions, verdict};
+use crate::database::status::{conditions, verdict};
+use crate::network::link_endpoint;
+use crate::records::link_record::LinkRecord;
 
 /// After so long a status is written although it says the same: the hub must tell a quiet site from a dead operator.
 const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
@@ -130,7 +130,9 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
             ),
         ));
     }
-    if let Some(why) = grant.and_then(|it| door::why_not(it.endpoint.as_ref()?, &end.policy)) {
+    if let Some(why) =
+        grant.and_then(|it| link_endpoint::why_not(it.endpoint.as_ref()?, &end.policy))
+    {
         return Err((Reason::InvalidEndpoint, format!("its LinkGrant, {why}")));
     }
     let worker = end

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 
 use super::facts::{End, Facts};
 use super::{joint, mirror};
-use crate::link_record::LinkRecord;
+use crate::records::link_record::LinkRecord;
 
 /// The record one step on.
 pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {

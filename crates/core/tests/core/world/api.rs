@@ -4,10 +4,10 @@
 use backlot_api::Database;
 use backlot_api::database::{DeletionPolicy, MemberRecord};
 use backlot_api::labels;
-use backlot_core::build::{self, Kind, Object, SecretOrder};
-use backlot_core::names;
-use backlot_core::plan::{Target, Write};
-use backlot_core::snapshot::{Observed, annotation, belongs_to};
+use backlot_core::model::names;
+use backlot_core::model::snapshot::{Observed, annotation, belongs_to};
+use backlot_core::planning::build::{self, Kind, Object, SecretOrder};
+use backlot_core::planning::plan::{Target, Write};
 use backlot_standard::request::MemberState;
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -457,7 +457,7 @@ impl World {
 }
 
 /// No route goes back to an earlier leader.
-fn check_epoch(objects: &backlot_core::snapshot::Objects, object: &Object) {
+fn check_epoch(objects: &backlot_core::model::snapshot::Objects, object: &Object) {
     let epoch = |text: &str| {
         text.split('.')
             .map(|n| n.parse().unwrap())

@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
-use backlot_core::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
-use backlot_core::snapshot::UsableImage;
+use backlot_core::model::snapshot::UsableImage;
+use backlot_core::records::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
 use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::link::LinkReport;
 use backlot_standard::rotation::AppliedRotation;

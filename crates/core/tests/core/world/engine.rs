@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use backlot_core::snapshot::{Observed, Question, Snapshot};
+use backlot_core::model::snapshot::{Observed, Question, Snapshot};
 use backlot_standard::manifest::{DurabilityLevel, Elections};
 use backlot_standard::result::{
     CanDisruptOutput, ClusterHealth, EngineMember, HealthOutput, MembershipOutput, ProcessHealth,

@@ -1,9 +1,9 @@
 //! The rest of Kubernetes: claims are bound, pods start and end, deleted things go in the right
 //! order.
 
-use backlot_core::plan::Target;
-use backlot_core::pods;
-use backlot_core::snapshot::{Observed, OperatorFacts};
+use backlot_core::model::pods;
+use backlot_core::model::snapshot::{Observed, OperatorFacts};
+use backlot_core::planning::plan::Target;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{Value, json};

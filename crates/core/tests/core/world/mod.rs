@@ -14,9 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Database;
 use backlot_api::database::{DatabaseSpec, DatabaseStatus};
-use backlot_core::plan::Plan;
-use backlot_core::snapshot::{Answers, ImageFacts, Objects, Observed, Snapshot, UsableImage};
-use backlot_core::{reconcile, routes, status, validate};
+use backlot_core::database::{reconcile, status};
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::{
+    Answers, ImageFacts, Objects, Observed, Snapshot, UsableImage,
+};
+use backlot_core::network::routes;
+use backlot_core::planning::plan::Plan;
 use backlot_standard::view::ClusterView;
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -88,8 +92,8 @@ pub struct World {
     /// Members that an act of the operator has taken down and that are not back yet.
     pub disrupted: BTreeSet<String>,
     /// How Databases may be reached from outside.
-    pub exposure: backlot_core::snapshot::ExposurePolicy,
-    pub platform: backlot_api::Shared<backlot_core::platform::Platform>,
+    pub exposure: backlot_core::model::snapshot::ExposurePolicy,
+    pub platform: backlot_api::Shared<backlot_core::model::platform::Platform>,
     /// Epoch of the operator.
     pub epoch: u64,
     /// Operations that were delivered: `member id`.

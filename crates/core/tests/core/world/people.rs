@@ -2,9 +2,9 @@
 
 use backlot_api::DatabaseOperation;
 use backlot_api::database::MemberRecord;
-use backlot_core::acts::{self, Facts, Step};
-use backlot_core::preview::Preview;
-use backlot_core::validate;
+use backlot_core::lifecycle::preview::Preview;
+use backlot_core::lifecycle::validate;
+use backlot_core::operation::{self, Facts, Step};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
@@ -61,7 +61,7 @@ impl World {
         let snapshot = self.snapshot();
         let wanted = validate::routed(&snapshot);
         let database = Some((&snapshot, wanted.as_ref()));
-        let step = acts::step(
+        let step = operation::step(
             Facts {
                 database,
                 others,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use backlot_core::snapshot::UsableImage;
+use backlot_core::model::snapshot::UsableImage;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 

@@ -6,10 +6,10 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use backlot_core::snapshot::Observed;
+use backlot_core::model::snapshot::Observed;
 use backlot_kubeio::cache::Key;
-use backlot_operator::agents::{Access, Agents};
-use backlot_operator::connection::CallError;
+use backlot_operator::agent_client::agents::{Access, Agents};
+use backlot_operator::agent_client::connection::CallError;
 use backlot_standard::operation::{OperationReport, OperationRequest};
 use backlot_standard::request::CallReason;
 use backlot_standard::status::MemberStatus;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use backlot_api::database::{DeletionPolicy, GroupStatus};
 use backlot_api::{Database, labels};
-use backlot_core::{names, origin, staging};
+use backlot_core::model::names;
+use backlot_core::records::{origin, staging};
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use backlot_testkit::fake_agent::FakeMembers;

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, labels};
 use backlot_kubeio::cache::Cache;
-use backlot_operator::caches::Caches;
+use backlot_operator::runtime::caches::Caches;
 use backlot_testkit::api_server::ApiServer;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;

@@ -1,0 +1,165 @@
+//! Archivers: one mover for each namespace and store, which stores the logs of all its Databases.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use backlot_api::job::Task;
+use backlot_api::{Database, Shared};
+use backlot_standard::request::MemberState;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use kube::ResourceExt;
+
+use super::mover::{self, Mover, Work};
+use super::stores::Offers;
+use super::{Act, wants_archive};
+use crate::lifecycle::stopping::final_archive::TIMEOUT;
+pub use crate::lifecycle::stopping::final_archive::is_served;
+use crate::model::snapshot::{OperatorFacts, belongs_to};
+use crate::model::{names, pods};
+
+/// The archivers of one namespace, for those of its Databases that are served.
+pub fn wanted(
+    databases: &[Shared<Database>],
+    offers: Offers<'_>,
+    operator: &OperatorFacts,
+) -> Vec<Mover> {
+    let of_store = |name: String| {
+        let store = offers.store(&name).ok()?;
+        let uses =
+            |it: &&Shared<Database>| wants_archive(it).is_some_and(|it| it.store_name == name);
+        let cluster = |database: &Shared<Database>| {
+            let groups = database.status.iter().flat_map(|status| &status.groups);
+            let members = groups.flat_map(|group| &group.members);
+            let there =
+                members.filter(|it| matches!(it.state, MemberState::Joined | MemberState::Leaving));
+            mover::cluster(database, there.map(|it| &it.name), &operator.cluster_domain)
+        };
+        let clusters: Vec<_> = databases.iter().filter(uses).map(cluster).collect();
+        let mut hasher = DefaultHasher::new();
+        let made_of = (
+            &clusters,
+            store.spec.location(),
+            &store.spec.secret_ref.name,
+            store.spec.per_namespace_credentials,
+            &store.spec.quota,
+            &operator.agent_image,
+        );
+        (serde_json::to_string(&made_of).ok()?, store.uid()).hash(&mut hasher);
+        // It gets its certificates at its start.
+        let served = databases.iter().filter(uses);
+        for rotation in served.filter_map(|it| it.status.as_ref()?.rotation.as_ref()) {
+            rotation.keys.hash(&mut hasher);
+        }
+        (!clusters.is_empty()).then(|| Mover {
+            name: names::archiver(offers.namespace, &name),
+            job: format!("archive-{:016x}", hasher.finish()),
+            namespace: offers.namespace.to_owned(),
+            store: store.clone(),
+            work: Work::Task(Task::Archive(clusters)),
+        })
+    };
+    offers
+        .stores
+        .iter()
+        .map(ResourceExt::name_any)
+        .filter_map(of_store)
+        .collect()
+}
+
+/// Keeps a running archiver while members of a stopping cluster are in their grace period. Its replacement might
+/// start too late for their last segments.
+pub fn defer_replacement(
+    wanted: &mut [Mover],
+    archivers: &[Shared<Pod>],
+    members: &[Shared<Pod>],
+    now: Timestamp,
+) {
+    let is_terminating = |pod: &Pod| {
+        pod.metadata
+            .deletion_timestamp
+            .as_ref()
+            .is_some_and(|end| now < end.0)
+    };
+    for archiver in wanted {
+        let Work::Task(task) = &archiver.work else {
+            continue;
+        };
+        let is_draining = task.clusters().iter().any(|cluster| {
+            cluster.is_stopping
+                && members
+                    .iter()
+                    .any(|pod| is_terminating(pod) && belongs_to(pod, &cluster.uid))
+        });
+        if is_draining {
+            keep_running(archiver, archivers);
+        }
+    }
+}
+
+/// Keeps a running archiver while Kubernetes deletes a namespace, or a Database with `--cascade=foreground`. The
+/// Services and Secrets are deleted with the pods, so a new archiver could not reach the members.
+pub fn keep_during_cascade(
+    wanted: &mut [Mover],
+    archivers: &[Shared<Pod>],
+    databases: &[Shared<Database>],
+    namespaces: &[Shared<Namespace>],
+    now: Timestamp,
+) {
+    let is_cascading = |database: &&Shared<Database>| {
+        let deleted = database.metadata.deletion_timestamp.as_ref();
+        deleted.is_some_and(|at| now.duration_since(at.0) < TIMEOUT)
+            && database
+                .finalizers()
+                .iter()
+                .any(|it| it == "foregroundDeletion")
+    };
+    let affected: Vec<_> = namespaces
+        .iter()
+        .filter(|it| it.metadata.deletion_timestamp.is_some())
+        .map(ResourceExt::name_any)
+        .chain(
+            databases
+                .iter()
+                .filter(is_cascading)
+                .filter_map(ResourceExt::namespace),
+        )
+        .collect();
+    for archiver in wanted
+        .iter_mut()
+        .filter(|it| affected.contains(&it.namespace))
+    {
+        keep_running(archiver, archivers);
+    }
+}
+
+fn keep_running(archiver: &mut Mover, pods: &[Shared<Pod>]) {
+    let running = pods
+        .iter()
+        .find(|pod| pod.name_any() == archiver.name && !mover::is_pending(pod));
+    if let Some(job) = running.and_then(|pod| mover::job_of(pod)) {
+        job.clone_into(&mut archiver.job);
+    }
+}
+
+/// What brings the pods of archivers to those that are wanted. No act depends on another.
+pub fn acts(wanted: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
+    let does =
+        |pod: &Pod, it: &Mover| mover::job_of(pod) == Some(&it.job) && !pods::has_mover_ended(pod);
+    let stray = pods
+        .iter()
+        .filter(|pod| !wanted.iter().any(|it| does(pod, it)));
+    let mut acts: Vec<_> = stray
+        .map(|pod| Act::Stop(Box::new((**pod).clone())))
+        .collect();
+    let lacks = |it: &Mover| {
+        let pod = pods.iter().find(|pod| pod.name_any() == it.name);
+        pod.is_none_or(|pod| does(pod, it) && mover::is_pending(pod))
+    };
+    acts.extend(
+        wanted
+            .into_iter()
+            .filter(lacks)
+            .map(|it| Act::Start(Box::new(it))),
+    );
+    acts
+}

@@ -1,0 +1,189 @@
+//! The switch at the end of an in-place restore: the old cluster is set aside, and the Database takes over the cluster
+//! of its [staging Database](crate::records::staging). The old pods stop; then the Secret, the claims and the status are transferred.
+//!
+//! Invariants: no old claim is touched; the old keys are copied before they are replaced; credentials stay. Until the
+//! Secret is transferred, the switch is abandoned if the staged cluster is no longer intact.
+
+use backlot_api::Reason;
+use backlot_api::protection::InPlace;
+use backlot_api::{Database, DatabaseStatus, labels};
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use crate::lifecycle::stopping::final_archive;
+use crate::lifecycle::{deletion, validate};
+use crate::model::conditions::Conditions as _;
+use crate::model::reason::{Activity, paused, stuck, working};
+use crate::model::snapshot::{Counterpart, Snapshot, belongs_to};
+use crate::model::{names, pods};
+use crate::planning::build::Kind;
+use crate::planning::cluster::comes_up;
+use crate::planning::plan::{Plan, Succession, Target, Write};
+use crate::records::origin::{PROTECTED, pending_switch};
+use crate::records::staging;
+
+/// Whether a staged cluster is verified, stopped and intact.
+pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
+    let available = staged.database.find_condition("Available");
+    let mut claims = staged.claims.iter();
+    staging::is_verified(&staged.database)
+        && available.is_some_and(|it| it.reason == Reason::Stopped)
+        && staged.database.metadata.deletion_timestamp.is_none()
+        && staged.secret.is_some()
+        && !staged.claims.is_empty()
+        && claims.all(|it| it.metadata.deletion_timestamp.is_none())
+}
+
+/// Whether the target of a staging Database is taking over its cluster. Its deletion must then wait.
+pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
+    let target = snapshot
+        .objects
+        .counterpart
+        .as_ref()
+        .map(|it| &*it.database);
+    let switch = target
+        .filter(|it| it.metadata.deletion_timestamp.is_none())
+        .and_then(pending_switch);
+    switch.is_some_and(|it| Some(&it.cluster_uid) == snapshot.database.metadata.uid.as_ref())
+}
+
+/// Reports a pod of the old cluster that a switch would wait for indefinitely.
+pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<Activity> {
+    let all = snapshot.objects.pods.iter();
+    all.filter(|pod| belongs_to(*pod, cluster_uid)).find_map(|pod| {
+        let name = pod.name_any();
+        let is_silent = snapshot.agents.get(&name).is_none_or(|it| it.known().is_none());
+        let unreachable = (is_silent && pods::has_stale_status(pod)).then(|| {
+            let message = format!(
+                "the node of pod {name} is unreachable. If it is lost, make sure that it stays off, and delete its Node object"
+            );
+            stuck(Reason::PodTerminating, message)
+        });
+        pods::overdue(pod, snapshot.now).or(unreachable)
+    })
+}
+
+/// The next step of a switch.
+enum Phase<'a> {
+    TransferSecret(&'a Counterpart),
+    TransferClaims(&'a Counterpart),
+    TransferStatus(&'a Database),
+    Abandon,
+    /// The staging Database was removed by force after the Secret was transferred.
+    Interrupted,
+}
+
+fn phase<'a>(snapshot: &'a Snapshot, restore: &InPlace) -> Phase<'a> {
+    let uid = &restore.cluster_uid;
+    let staged = staging::of(snapshot).filter(|it| it.database.metadata.uid.as_ref() == Some(uid));
+    let secret = snapshot.objects.secret.as_ref();
+    match (staged, secret.is_some_and(|it| belongs_to(it, uid))) {
+        (Some(staged), false) if can_switch_to(staged) => Phase::TransferSecret(staged),
+        (_, false) => Phase::Abandon,
+        (Some(staged), true) if staged.claims.is_empty() => Phase::TransferStatus(&staged.database),
+        (Some(staged), true) => Phase::TransferClaims(staged),
+        (None, true) => Phase::Interrupted,
+    }
+}
+
+/// Plans one reconcile of a switch.
+pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
+    let mut plan = Plan::untouched(snapshot);
+    let activity = match phase(snapshot, restore) {
+        Phase::TransferSecret(staged) => transfer_secret(snapshot, restore, staged, &mut plan),
+        Phase::TransferClaims(staged) => {
+            let name = snapshot.database.name_any();
+            plan.writes
+                .extend(staged.claims.iter().map(|claim| Write::Patch {
+                    target: Target::of(Kind::Claim, claim),
+                    patch: json!({"metadata": {"labels": {labels::DATABASE: name}}}),
+                }));
+            working(
+                Reason::Restoring,
+                "the restored volumes are being transferred",
+            )
+        }
+        Phase::TransferStatus(_) => working(Reason::Restoring, "the restored members are starting"),
+        Phase::Abandon => working(
+            Reason::Restoring,
+            "the restored cluster was deleted; the old members start again",
+        ),
+        Phase::Interrupted => stuck(
+            Reason::RestoreInterrupted,
+            "the staging Database was removed during the switch. Go back to the old data (docs/backup.md)",
+        ),
+    };
+    plan.activities.push(activity);
+    plan
+}
+
+/// Stops the old pods, then replaces the agents' keys and the founding record in the Secret.
+fn transfer_secret(
+    snapshot: &Snapshot,
+    restore: &InPlace,
+    staged: &Counterpart,
+    plan: &mut Plan,
+) -> Activity {
+    let database = snapshot.database.name_any();
+    let name = names::cluster_secret(&database);
+    let secret = snapshot.objects.secret.as_ref();
+    if snapshot.database.spec.paused {
+        return paused(Reason::Paused, "spec.paused is set: the restore waits");
+    }
+    if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
+        let message = format!(
+            "Secret {name} is missing or belongs to a different database. Restore it from a backup"
+        );
+        return stuck(Reason::SecretMissing, message);
+    }
+    if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.start_time.as_ref())
+        && final_archive::applies(&snapshot.database, &wanted.manifest)
+        && final_archive::is_pending(snapshot, since.0, plan)
+    {
+        return working(Reason::Restoring, final_archive::WAITING);
+    }
+    let why = "the Database is restored in place";
+    if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
+        return unstoppable_pod(snapshot, &restore.replaces)
+            .unwrap_or_else(|| working(Reason::Restoring, left));
+    }
+    plan.writes.push(Write::Succession(Succession {
+        name,
+        copy: names::secret_aside(&database, &restore.cluster_uid),
+        staged: names::cluster_secret(&staged.database.name_any()),
+        old: restore.replaces.clone(),
+        new: restore.cluster_uid.clone(),
+    }));
+    working(Reason::Restoring, "the old keys are being set aside")
+}
+
+/// Applies the end of a switch to the status.
+pub(crate) fn status(
+    snapshot: &Snapshot,
+    restore: &InPlace,
+    mut status: DatabaseStatus,
+) -> DatabaseStatus {
+    let backup = status.backup.get_or_insert_default();
+    match phase(snapshot, restore) {
+        Phase::Abandon => backup.in_place = None,
+        Phase::TransferStatus(staged) => {
+            let staged = staged.status.clone().unwrap_or_default();
+            backup.restored = staged.backup.and_then(|it| it.restored);
+            backup.last_verification_time = None;
+            backup.last_backup_time = None;
+            backup.last_volume_snapshot_time = None;
+            backup.earliest_restore_time = None;
+            backup.latest_restore_time = None;
+            status.conditions.retain(|it| it.type_ != PROTECTED);
+            status.cluster_uid = Some(restore.cluster_uid.clone());
+            status.groups = staged.groups;
+            status.tls = staged.tls;
+            status.restart_request_time = None;
+            for group in &mut status.groups {
+                group.changes = group.members.iter().map(|it| comes_up(&it.name)).collect();
+            }
+        }
+        Phase::TransferSecret(_) | Phase::TransferClaims(_) | Phase::Interrupted => {}
+    }
+    status
+}

@@ -1,0 +1,387 @@
+//! Operations that restore a Database in place: create a [staging Database](crate::records::staging), wait until its data is
+//! verified, then order the switch that [`crate::backup::cutover`] performs.
+//!
+//! Invariants: no member stops before the restored cluster is complete and verified; an Operation switches once, and
+//! only on the cluster that it names.
+
+use backlot_api::Reason;
+use backlot_api::database::{ChangePolicy, DeletionPolicy};
+use backlot_api::labels::{self, CLUSTER_UID};
+use backlot_api::operation::Restore;
+use backlot_api::protection::{InPlace, ProtectionStatus};
+use backlot_api::{Database, DatabaseOperation, DatabaseSpec};
+use kube::{Resource as _, ResourceExt as _};
+
+use super::{
+    Act, Facts, SOON, Step, Subject, execution, is_open, mover, preflight, since, volume_snapshots,
+};
+use crate::backup::cutover;
+use crate::lifecycle::{stopping, validate};
+use crate::model::conditions::Conditions as _;
+use crate::model::operation_status;
+use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::model::quantity::show_bytes;
+use crate::model::reason::{Refusal, refuse};
+use crate::model::snapshot::{Counterpart, ImageFacts, entry};
+use crate::planning::build::password_key;
+use crate::records::link_record::LinkRecord;
+use crate::records::{origin, staging};
+
+/// Seconds within which the staging Database must be created: a later start would be unexpected.
+const START_TIMEOUT: i64 = 300;
+/// Seconds for which the staging Database may be degraded.
+const DEGRADED_TIMEOUT: i64 = 1800;
+
+/// Advances the Operations. Returns whether backups must wait.
+pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
+    let database = facts.snapshot.map(|snapshot| &snapshot.database);
+    let is_switching = database.and_then(origin::pending_switch).is_some();
+    let subject = subject.filter(|_| !is_switching);
+    let mut open: Vec<_> = facts.operations.iter().filter(|it| !it.is_over()).collect();
+    // The newest first: it may be the correction of another one.
+    open.sort_by_key(|it| std::cmp::Reverse((it.creation_timestamp(), it.name_any())));
+    let mut active: Option<&DatabaseOperation> = None;
+    for operation in open {
+        let Some(restore) = &operation.spec.restore else {
+            continue;
+        };
+        let course = match (settled(facts, operation), subject, active) {
+            (Some(course), ..) => course,
+            (None, None, _) if has_started(operation) => continue,
+            (None, None, _) => Waits(
+                Reason::NotObserved,
+                format!(
+                    "spec.databaseName: {} does not exist or cannot be restored now; see its conditions",
+                    operation.spec.database_name
+                ),
+            ),
+            (None, Some(_), Some(newer)) => Refused(
+                Reason::Superseded,
+                format!("databaseoperation/{} replaces it", newer.name_any()),
+            ),
+            (None, Some(subject), None) => {
+                let course = stage(facts, subject, operation, restore, step);
+                active = course.is_ok().then_some(operation);
+                course.unwrap_or_else(|it| {
+                    let message = it.message.replace("spec.restoreFrom", "spec.restore.from");
+                    Refused(
+                        it.reason,
+                        format!("{message}. The Database was not changed"),
+                    )
+                })
+            }
+        };
+        let mut updated = DatabaseOperation::clone(operation);
+        let status = updated.status.get_or_insert_default();
+        // Restores are never queued.
+        status.start_time = operation.creation_timestamp();
+        operation_status::update_status(status, course, operation, &facts.now.into());
+        if updated.status != operation.status {
+            step.acts.push(Act::Answer(Box::new(updated)));
+        }
+        step.again = Some(SOON);
+    }
+    if let Some(subject) = subject {
+        clean_up(subject, active, step);
+    }
+    // Only one write of the status can succeed. A running backup continues meanwhile.
+    let writes_status = step.acts.iter().any(|act| matches!(act, Act::Tell(_)));
+    if writes_status {
+        step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
+    }
+    is_switching || writes_status
+}
+
+/// Whether the Operation's staging Database has been observed.
+fn has_started(operation: &DatabaseOperation) -> bool {
+    let complete = operation.find_condition("Complete");
+    complete.is_some_and(|it| it.reason == Reason::Restoring)
+}
+
+/// The state of an Operation that needs no staging Database, because it has switched or cannot continue.
+fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Course> {
+    let database = facts.snapshot.map(|snapshot| &snapshot.database);
+    let switch = database.and_then(origin::in_place);
+    let switch = switch.filter(|it| Some(&it.operation) == operation.metadata.uid.as_ref());
+    if let Some((
+        database,
+        InPlace {
+            replaces,
+            summary: restored,
+            ..
+        },
+    )) = database.zip(switch)
+    {
+        let ready = database.find_condition("Ready");
+        let is_up = ready
+            .is_some_and(|it| it.status == "True" || it.reason == Reason::WritesBlocked)
+            || stopping::is_stopped(database);
+        return Some(if is_up && origin::pending_switch(database).is_none() {
+            Complete(format!(
+                "{restored}. The previous claims and Secret have the label {CLUSTER_UID}={replaces}"
+            ))
+        } else {
+            Waits(
+                Reason::Restoring,
+                format!("switching to the restored cluster: {}", summary(database)),
+            )
+        });
+    }
+    if has_started(operation) {
+        return database
+            .is_none()
+            .then(|| Refused(Reason::RestoreFailed, "the Database was deleted".to_owned()));
+    }
+    (since(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
+        let last = operation.find_condition("Complete");
+        let why = last.map_or("the operator was not running", |it| &it.message);
+        Refused(
+            Reason::RestoreRefused,
+            format!("not started within {START_TIMEOUT} seconds: {why}"),
+        )
+    })
+}
+
+fn summary(database: &Database) -> &str {
+    let status = database.status.as_ref();
+    status
+        .and_then(|it| it.summary.as_deref())
+        .unwrap_or("starting")
+}
+
+fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut ProtectionStatus)) {
+    let mut database = subject.database().clone();
+    change(
+        database
+            .status
+            .get_or_insert_default()
+            .backup
+            .get_or_insert_default(),
+    );
+    step.acts.push(Act::Tell(Box::new(database)));
+}
+
+/// Deletes a staging Database that no Operation needs, and then its name from the status.
+fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
+    let needed = active.and_then(|it| it.metadata.uid.as_deref());
+    if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
+        step.again = Some(SOON);
+        if staging::operation(database) != needed && database.metadata.deletion_timestamp.is_none()
+        {
+            step.acts
+                .push(Act::Discard(Box::new(Database::clone(database))));
+        }
+    } else if active.is_none() && staging::is_announced(subject.database()) {
+        write_status(subject, step, |it| it.staging_database = None);
+    }
+}
+
+/// Creates the staging Database or follows its progress.
+fn stage(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    operation: &DatabaseOperation,
+    restore: &Restore,
+    step: &mut Step,
+) -> Result<Course, Refusal> {
+    let name = staging::name(subject.database());
+    let existing = staging::of(subject.snapshot);
+    let own = existing.filter(|it| {
+        staging::operation(&it.database) == operation.metadata.uid.as_deref()
+            && it.database.metadata.deletion_timestamp.is_none()
+    });
+    if let Some(staged) = own {
+        return follow(facts, subject, restore, staged, step);
+    }
+    if has_started(operation) {
+        return Err(refuse(
+            Reason::RestoreFailed,
+            format!("the staging Database {name} was deleted"),
+        ));
+    }
+    is_possible(subject, restore)?;
+    facts.offers.source(&restore.from)?;
+    if let Err(refusal) = volume_snapshots::chosen(facts, subject, &restore.from, step) {
+        // Snapshots are only watched from now on.
+        return match facts.volume_snapshots {
+            Some(_) => Err(refusal),
+            None => Ok(Waits(Reason::Starting, refusal.message)),
+        };
+    }
+    if !staging::is_announced(subject.database()) {
+        write_status(subject, step, |it| it.staging_database = Some(name.clone()));
+    } else if existing.is_none() {
+        step.acts.push(Act::Try(Box::new(staging_database(
+            subject, operation, restore,
+        ))));
+    }
+    Ok(Waits(
+        Reason::Starting,
+        format!("creating the staging Database {name}"),
+    ))
+}
+
+/// Reports the progress of the staging Database, and orders the switch when it is done.
+fn follow(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    restore: &Restore,
+    staged: &Counterpart,
+    step: &mut Step,
+) -> Result<Course, Refusal> {
+    let database = &*staged.database;
+    let (name, progress) = (database.name_any(), summary(database));
+    let restored = origin::told(database);
+    let outcome = restored.map(|it| it.message.clone()).unwrap_or_default();
+    for reason in [Reason::RestoreFailed, Reason::VerificationFailed] {
+        if restored.is_some_and(|it| it.reason == reason) {
+            return Err(refuse(reason, outcome));
+        }
+    }
+    let is_stuck = database.true_condition("Degraded").is_some_and(|it| {
+        since(it.last_transition_time.0, facts.now) > DEGRADED_TIMEOUT
+            // Retries have their own limit.
+            && restored.is_none_or(|it| it.reason != Reason::RestoreRetrying)
+    });
+    if is_stuck || database.is_spec_refused() {
+        return Err(refuse(
+            Reason::RestoreFailed,
+            format!("staging Database {name}: {progress}"),
+        ));
+    }
+    if !cutover::can_switch_to(staged) {
+        return Ok(Waits(
+            Reason::Restoring,
+            format!("restoring into the staging Database {name}: {progress}"),
+        ));
+    }
+    is_possible(subject, restore)?;
+    if !is_compatible(subject, staged) {
+        let message = "the version or a password of the Database changed during the restore; create another DatabaseOperation";
+        return Err(refuse(Reason::RestoreRefused, message));
+    }
+    if let Some(obstacle) = cutover::unstoppable_pod(subject.snapshot, &restore.cluster_uid) {
+        return Ok(Waits(
+            Reason::Restoring,
+            format!("the switch waits: {}", obstacle.message),
+        ));
+    }
+    if is_backing_up(facts) {
+        let message =
+            "the switch waits for a running backup; delete the DatabaseBackup to switch now";
+        return Ok(Waits(Reason::Restoring, message.to_owned()));
+    }
+    write_status(subject, step, |status| {
+        status.in_place = Some(InPlace {
+            operation: staging::operation(database).unwrap_or_default().to_owned(),
+            cluster_uid: database.uid().unwrap_or_default(),
+            replaces: restore.cluster_uid.clone(),
+            summary: outcome,
+            start_time: Some(facts.now.into()),
+        });
+    });
+    Ok(Waits(
+        Reason::Restoring,
+        "switching to the restored cluster".to_owned(),
+    ))
+}
+
+/// Whether the staged cluster has the version and the passwords that the Database has now.
+fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
+    let wanted = subject.wanted;
+    let secrets = subject
+        .snapshot
+        .objects
+        .secret
+        .as_ref()
+        .zip(staged.secret.as_ref());
+    let mut keys = wanted
+        .manifest
+        .secrets
+        .iter()
+        .map(|it| password_key(&it.name));
+    staged.database.spec.version.as_ref() == Some(&wanted.class_version)
+        && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
+}
+
+/// A running backup may be the last one of the data that is replaced.
+fn is_backing_up(facts: &Facts<'_>) -> bool {
+    let is_open = facts.backups.iter().any(|backup| is_open(backup));
+    let job = facts.mover.and_then(mover::job_of);
+    is_open && job.is_some_and(|job| job.starts_with("backup-"))
+}
+
+/// A Database with the target's spec that has no backups and no access from outside.
+fn staging_database(
+    subject: Subject<'_>,
+    operation: &DatabaseOperation,
+    restore: &Restore,
+) -> Database {
+    let (target, wanted) = (subject.database(), subject.wanted);
+    let mut spec = DatabaseSpec {
+        version: Some(wanted.class_version.clone()),
+        exposure: None,
+        changes: ChangePolicy::default(),
+        stopped: false,
+        deletion_policy: DeletionPolicy::Delete,
+        backup: None,
+        restore_from: Some(restore.from.clone()),
+        ..target.spec.clone()
+    };
+    if wanted.growth.is_some() {
+        let data = spec.component_or_insert(wanted.manifest.bound_component());
+        data.storage.size = Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
+    }
+    let mut database = Database::new(&staging::name(target), spec);
+    database.metadata.namespace = Some(wanted.namespace.clone());
+    database
+        .labels_mut()
+        .insert(labels::VERIFIES.to_owned(), wanted.name.clone());
+    database.annotations_mut().insert(
+        labels::RESTORE_OPERATION.to_owned(),
+        operation.uid().unwrap_or_default(),
+    );
+    database
+        .owner_references_mut()
+        .extend(target.owner_ref(&()));
+    database
+}
+
+fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
+    let Restore {
+        from,
+        cluster_uid: replaces,
+        ..
+    } = restore;
+    let (snapshot, wanted) = (subject.snapshot, subject.wanted);
+    execution::method(subject)?;
+    preflight::check_topology(wanted).map_err(|why| refuse(Reason::RestoreRefused, why))?;
+    // New members are created from the current spec and class.
+    let validation = validate::validate(snapshot);
+    let origin = snapshot.database.spec.restore_from.as_ref();
+    let backup = wanted.manifest.backup.as_ref();
+    let needs_client_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
+    let why = if *replaces != wanted.cluster_uid {
+        "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
+    } else if staging::target(&snapshot.database).is_some() {
+        "spec.databaseName is the staging Database of another restore; name its target"
+    } else if LinkRecord::within(snapshot).is_some_and(|it| !it.is_over()) {
+        "the Database is linked; end the link first, or restore into a new Database"
+    } else if validation.held.is_some() {
+        "a plan of the Database waits, which new members would follow; approve it or take it back"
+    } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
+        "the Database's spec is refused, or its class no longer offers its version"
+    } else if origin.is_some_and(|it| it.mask_name.is_some()) {
+        "the Database is a masked copy, and stays one; restore into a new Database"
+    } else if from.mask_statements.is_some() || from.mask_name.is_some() {
+        "spec.restore.from: masks are for copies; restore into a new Database"
+    } else if wanted.paused || snapshot.objects.secret.is_none() {
+        "the Database is paused, or its Secret is missing"
+    } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
+        "running clients of this engine can stop working after an in-place restore; create a DatabaseOperation with \
+         spec.restore.acknowledgeClientRestart: true, and restart the applications when it is complete"
+    } else {
+        return Ok(());
+    };
+    Err(refuse(Reason::RestoreRefused, why))
+}

@@ -1,0 +1,136 @@
+//! The state of a Database's log archive, from the reports of its members and its archiver.
+
+use backlot_api::labels;
+use backlot_standard::backup::{ArchiveProblem, ArchiveReport, LogState};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use super::{Facts, Subject, conditions_of, find, is_open, made, taken};
+use crate::model::snapshot::label;
+
+/// Seconds by which the clocks of the operator and an archiver may differ.
+const CLOCK_SKEW: i64 = 60;
+
+pub(super) fn time(unix_seconds: i64) -> Option<Time> {
+    Timestamp::from_second(unix_seconds).ok().map(Time)
+}
+
+/// The archiver's latest report, preferably from the leader: every successful round reaches it.
+pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
+    let reporting = subject
+        .members()
+        .flatten()
+        .filter(|it| it.archive.is_some() && subject.archives());
+    reporting
+        .max_by_key(|it| super::leads(it))?
+        .archive
+        .as_ref()
+}
+
+/// When each backup with a log finished.
+fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
+    let backups = subject.own(facts).into_iter().filter_map(|it| taken(it));
+    backups
+        .filter(|it| it.log_from.is_some())
+        .map(|it| it.completion_time.clone())
+        .collect()
+}
+
+/// The earliest time from which the log is continuous.
+pub(super) fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
+    let oldest = log_bases(facts, subject)
+        .into_iter()
+        .min()
+        .filter(|_| subject.archives());
+    let checked = archive_report(subject).and_then(|report| {
+        if report.problem.is_some() && archive_problem(facts, subject).is_none() {
+            // A backup has followed the gap, and the archiver has not seen it yet.
+            return log_bases(facts, subject).into_iter().max();
+        }
+        time(report.recoverable_from?)
+    });
+    oldest.max(checked)
+}
+
+/// Damage that the archiver found, unless a later backup has resolved it.
+pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option<ArchiveProblem> {
+    let newest = log_bases(facts, subject).into_iter().max();
+    let report = archive_report(subject)?;
+    let damage = report
+        .problem
+        .clone()
+        .filter(|it| newest <= time(it.backup_finished));
+    damage.or_else(|| missing_backup(facts, subject, report))
+}
+
+/// Reports the newest DatabaseBackup with a log if the archiver did not find it after it was complete.
+fn missing_backup(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    report: &ArchiveReport,
+) -> Option<ArchiveProblem> {
+    let mut own = subject.own(facts).into_iter();
+    let backup = own.rfind(|it| taken(it).is_some_and(|it| it.log_from.is_some()))?;
+    let finished = taken(backup)?.completion_time.0.as_second();
+    let completed = find(conditions_of(backup), "Complete")?
+        .last_transition_time
+        .0;
+    let is_missing = report.newest_backup < Some(finished)
+        && completed.as_second() + CLOCK_SKEW < report.checked_at?;
+    is_missing.then(|| ArchiveProblem {
+        backup_finished: finished,
+        recoverable_to: None,
+        message: format!("backup {} is missing from the store", backup.name_any()),
+    })
+}
+
+/// How far the store has the log, by the middle one of the members' words: one may be new, or lie.
+pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
+    let mut states: Vec<_> = subject
+        .members()
+        .filter_map(|member| Some(member?.log?.state))
+        .collect();
+    states.sort_by_key(|state| match state {
+        LogState::New => i64::MIN,
+        LogState::Behind(until) => *until,
+        LogState::Current => i64::MAX,
+    });
+    states
+        .get(states.len() / 2)
+        .copied()
+        .filter(|_| subject.archives())
+}
+
+/// Whether all members spool, and no backup is known from which their log goes on without a gap.
+pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
+    let starts: Option<Vec<_>> = subject
+        .members()
+        .map(|member| Some(member?.log?.since))
+        .collect();
+    let mut starts = starts.filter(|_| subject.archives()).unwrap_or_default();
+    starts.retain(|start| *start <= facts.now.as_second());
+    let Some((first, last)) = starts.iter().min().zip(starts.iter().max()) else {
+        return false;
+    };
+    let own = subject.own(facts);
+    // While the settings named another store, the log went there.
+    let elsewhere = facts
+        .backups
+        .iter()
+        .filter(|it| !own.contains(it) && !is_open(it));
+    let moved = elsewhere
+        .filter(|it| label(*it, labels::SCHEDULED).is_some())
+        .map(|it| made(it))
+        .max();
+    let later = own.iter().filter(|backup| moved <= Some(made(backup)));
+    !later.filter_map(|backup| taken(backup)).any(|taken| {
+        // After the last start another backup would be no better.
+        taken.start_time.0.as_second()
+            >= *(if taken.log_from.is_some() {
+                first
+            } else {
+                last
+            })
+    })
+}

@@ -1,0 +1,174 @@
+//! A mover's pod. It has no rights in Kubernetes, and of its store's Secret only the credentials.
+
+use backlot_api::BackupStore;
+use backlot_api::backup_store::{Mask, PASSWORD};
+use backlot_api::database::Placement;
+use backlot_api::job::{self, Job, Task};
+use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
+use backlot_api::metadata::{InheritedMetadata, Metadata};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::mover::{Mover, Work};
+use crate::model::platform::{Platform, PodDraft, Workload};
+use crate::model::snapshot::OperatorFacts;
+
+/// The user of the operator's image.
+const USER: u32 = 65532;
+
+/// Prefix of the service accounts for workload identity. Administrators create them.
+const ACCOUNT: &str = "backlot-mover";
+/// Where a mask finds its binding, `db`, by the Service Binding specification.
+const BINDINGS: &str = "/bindings";
+
+/// The pod. It waits for a Secret with its job, whose name is made of `number`, unique among the pods of a job.
+pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value {
+    let secret = format!("{}-{number}", mover.job);
+    let job = json!({"secret": {"name": secret}});
+    let spec = match &mover.work {
+        Work::Task(task) => spec(
+            &mover.store,
+            &mover.namespace,
+            task,
+            job,
+            &operator.agent_image,
+        ),
+        Work::Mask(mask, _) => mask_spec(mask, &job),
+    };
+    let mut body = json!({
+        "metadata": {
+            "name": mover.name,
+            "namespace": operator.namespace,
+            "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
+            "annotations": {JOB: secret, backlot_api::labels::AGENT: operator.agent_image},
+        },
+        "spec": spec,
+    });
+    if matches!(mover.work, Work::Mask(..)) {
+        // The chart's NetworkPolicy `backlot-mask` selects this label.
+        body["metadata"]["labels"][backlot_api::labels::COMPONENT] = json!("mask");
+    }
+    complete(body, &operator.platform)
+}
+
+/// A pod that prints a store's backups, of a namespace or of all. An administrator makes it, not the operator.
+pub fn listing_pod(
+    store: &BackupStore,
+    namespace: Option<String>,
+    image: &str,
+    platform: &Platform,
+) -> Value {
+    let (place, task) = (store.spec.location(), Task::List(namespace));
+    let from = json!({"fieldPath": format!("metadata.annotations['{JOB}']")});
+    let source = json!({"downwardAPI": {"items": [{"path": job::JOB, "fieldRef": from}]}});
+    let spec = spec(store, "", &task, source, image);
+    let job = Job {
+        place,
+        task,
+        quota_bytes: None,
+    };
+    let annotations = json!({JOB: json!(job).to_string()});
+    let metadata = json!({"generateName": "list-backups-", "annotations": annotations});
+    complete(json!({"metadata": metadata, "spec": spec}), platform)
+}
+
+/// Movers run in the operator's namespace, so no setting of a Database applies to them.
+fn complete(body: Value, platform: &Platform) -> Value {
+    platform.complete_pod(PodDraft {
+        body,
+        workload: Workload::Auxiliary,
+        uid: USER,
+        pull_secrets: &[],
+        placement: &Placement::default(),
+        pod_metadata: &Metadata::default(),
+        inherited: &InheritedMetadata::default(),
+    })
+}
+
+/// `namespace` is the tenant that the mover works for. It is empty for probes and listings, which contact no member.
+fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &str) -> Value {
+    // Names of stores and namespaces have no dots, so these names are unambiguous.
+    let tenant = if store.spec.per_namespace_credentials && !namespace.is_empty() {
+        format!(".{namespace}")
+    } else {
+        String::new()
+    };
+    let account = format!("{ACCOUNT}.{}{tenant}", store.name_any());
+    let secret = format!("{}{tenant}", store.spec.secret_ref.name);
+    let (store, place) = (&store.spec, store.spec.location());
+    let is_archiver = matches!(task, Task::Archive(_));
+    let only_reads = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
+    let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
+    let entries = place.credentials().iter().chain(password);
+    let items: Vec<_> = entries
+        .map(|key| json!({"key": key, "path": key}))
+        .collect();
+    let mut sources = vec![job];
+    // Without items it would be the whole Secret.
+    if !items.is_empty() {
+        sources.push(json!({"secret": {"name": secret, "items": items, "optional": true}}));
+    }
+    let audience = place.audience();
+    let token =
+        |audience| json!({"serviceAccountToken": {"audience": audience, "path": job::TOKEN}});
+    sources.extend(audience.as_ref().map(token));
+    let mut volumes = vec![json!({"name": "job", "projected": {"sources": sources}})];
+    let mut mounts = vec![json!({"name": "job", "mountPath": job::DIRECTORY, "readOnly": true})];
+    if let Some(claim) = &store.claim_name {
+        volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
+        let mut mount = json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads});
+        // A mover that processes a tenant's data gets only that tenant's directory.
+        if let Some(cluster) = task.clusters().first() {
+            mount["subPath"] = json!(cluster.directory());
+            mount["mountPath"] = json!(format!("{}/{}", job::CLAIM, cluster.directory()));
+        }
+        mounts.push(mount);
+    }
+    let container = json!({
+        "image": image,
+        "command": ["/backlot-mover"],
+        "terminationMessagePath": job::OUTCOME,
+        "volumeMounts": mounts,
+    });
+    let mut spec = confined(container, &volumes);
+    spec["serviceAccountName"] = json!(audience.map(|_| account));
+    if is_archiver {
+        spec["activeDeadlineSeconds"] = Value::Null;
+    }
+    spec
+}
+
+/// It has the binding, and nothing of the store.
+fn mask_spec(mask: &Mask, binding: &Value) -> Value {
+    let container = json!({
+        "image": mask.image,
+        "command": mask.command,
+        "env": [{"name": "SERVICE_BINDING_ROOT", "value": BINDINGS}],
+        "volumeMounts": [
+            {"name": "job", "mountPath": format!("{BINDINGS}/db"), "readOnly": true},
+            {"name": "tmp", "mountPath": "/tmp"},
+        ],
+    });
+    let volumes = [
+        json!({"name": "job", "projected": {"sources": [binding]}}),
+        json!({"name": "tmp", "emptyDir": {"sizeLimit": "1Gi"}}),
+    ];
+    confined(container, &volumes)
+}
+
+fn confined(mut container: Value, volumes: &[Value]) -> Value {
+    container["name"] = json!(crate::model::pods::MOVER_CONTAINER);
+    container["imagePullPolicy"] = json!("IfNotPresent");
+    // Threads, and packs in memory with them, are as many as cores.
+    container["resources"] = json!({"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}});
+    json!({
+        "hostname": "mover",
+        "restartPolicy": "Never",
+        // A day is the most that a verb gets.
+        "activeDeadlineSeconds": 2 * 86_400,
+        // Whatever it is at, it may be killed.
+        "terminationGracePeriodSeconds": 0,
+        "containers": [container],
+        "volumes": volumes,
+    })
+}

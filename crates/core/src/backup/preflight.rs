@@ -1,0 +1,95 @@
+//! Checks whether a backup can be restored onto a Database's spec, without restoring it.
+
+use backlot_api::Reason;
+use backlot_api::labels;
+
+use super::{Facts, Subject, log_status, taken};
+use crate::lifecycle::volumes;
+use crate::model::quantity::show_bytes;
+use crate::model::reason::{Refusal, refuse};
+use crate::model::snapshot::{belongs_to, label};
+use crate::planning::desired::{Wanted, WantedComponent};
+
+fn data_component(wanted: &Wanted) -> Option<&WantedComponent> {
+    let mut components = wanted.components.iter();
+    components.find(|it| it.declared.name == wanted.manifest.bound_component())
+}
+
+/// Size of a data member's volume, including automatic growth so far.
+pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
+    let wanted = subject.wanted;
+    let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
+        belongs_to(*claim, &wanted.cluster_uid)
+            && label(*claim, labels::COMPONENT) == Some(wanted.manifest.bound_component())
+    });
+    let largest = claims.filter_map(|claim| volumes::requested(claim)).max();
+    let grown = largest.min(wanted.growth.map(|it| it.max));
+    grown
+        .max(data_component(wanted).map(|it| it.storage_bytes))
+        .unwrap_or(0)
+}
+
+/// Size of the largest backup that the volumes can restore. `None` where all members load the data while they run: the
+/// engine then compresses and replicates it, and the size of the backup proves nothing.
+pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
+    let manifest = &subject.wanted.manifest;
+    let backup = manifest
+        .backup
+        .as_ref()
+        .filter(|_| !manifest.restores_running())?;
+    let bytes = volume_bytes(subject).saturating_mul(manifest.volumes.len() as u64);
+    // A file system needs about a tenth for itself.
+    (bytes - bytes / 10).checked_div(backup.restore_space_factor.unwrap_or(1).into())
+}
+
+/// Fails if another component than that of the data members bootstraps the cluster.
+pub(super) fn check_topology(wanted: &Wanted) -> Result<(), String> {
+    let data = wanted.manifest.bound_component();
+    match wanted.root(data) {
+        root if root == data => Ok(()),
+        root => Err(format!(
+            "spec.components[{root}]: a backup cannot be restored into a Database with separate voters. It can be \
+             restored into a new Database without that component"
+        )),
+    }
+}
+
+/// Sizes of the newest backup and of the log after it.
+fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> {
+    let newest = subject
+        .own(facts)
+        .into_iter()
+        .rev()
+        .find_map(|it| taken(it))?;
+    let report = log_status::archive_report(subject)
+        .filter(|it| it.newest_backup == Some(newest.completion_time.0.as_second()));
+    Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
+}
+
+/// Whether the log takes half of the space that a restore has for it, so that a new backup should shorten it.
+pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
+    let sizes = restore_bytes(facts, subject).zip(max_backup_bytes(subject));
+    // The lower limit prevents continuous backups of a nearly full volume.
+    sizes.is_some_and(|((backup, log), max)| {
+        backup < max && log > ((max - backup) / 2).max(max / 20)
+    })
+}
+
+/// Fails if the newest backup cannot be restored onto the Database's own spec.
+pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
+    check_topology(subject.wanted).map_err(|why| refuse(Reason::NotRestorable, why))?;
+    match restore_bytes(facts, subject).zip(max_backup_bytes(subject)) {
+        Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
+            Reason::NotRestorable,
+            format!(
+                "the newest backup has {} MiB{}, but a restore loads all data into one member, and a volume of {} can \
+                 restore at most {} MiB. Raise spec.storage.size",
+                backup.saturating_add(log).div_ceil(1 << 20),
+                if log > 0 { " with its log" } else { "" },
+                show_bytes(volume_bytes(subject)),
+                max >> 20
+            ),
+        )),
+        _ => Ok(()),
+    }
+}

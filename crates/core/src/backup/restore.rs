@@ -1,0 +1,327 @@
+//! A Database that begins with a backup: its founder is given the data and founds the cluster with it, or the cluster
+//! is given it once all members run. Then it is masked, and checked.
+//!
+//! Invariant: while `spec.restoreFrom` is there, no client is let in before the whole backup is loaded. A restore
+//! that cannot succeed ends with the reason `RestoreFailed`.
+
+use backlot_api::DatabaseStatus;
+use backlot_api::Reason;
+use backlot_api::job::{Choice, Outcome, Task};
+use backlot_api::protection::{RestoreFailures, RestoreFrom, Volume};
+use backlot_standard::status::MemberStatus;
+use backlot_standard::verb::Verb;
+use jiff::Timestamp;
+
+use super::mover::{self, Run, Work};
+use super::{
+    Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, preflight, since,
+    volume_snapshots,
+};
+use crate::model::conditions::Conditions as _;
+use crate::model::pods;
+use crate::model::reason::{Refusal, refuse};
+use crate::records::origin;
+use crate::records::{bootstrap_record, staging};
+
+/// Seconds before the second attempt. The pause doubles with each further one.
+const AGAIN: i64 = 30;
+/// Attempts after which a restore has failed. Their pauses give the archiver time to store a recent log.
+const MAX_ATTEMPTS: u32 = 5;
+
+/// Advances a restore. Returns whether backups have to wait for it.
+pub(super) fn advance(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+    step: &mut Step,
+) -> bool {
+    let database = subject.database();
+    if let Some(switch) = origin::completed_switch(database) {
+        subject.say(status, (RESTORED, true, Reason::Restored, &switch.summary));
+        return false;
+    }
+    let told = find(&status.conditions, RESTORED).cloned();
+    if told.as_ref().is_some_and(origin::is_over) || origin::has_failed(database) {
+        return subject.is_closed();
+    }
+    let Some(from) = origin::of(database) else {
+        status.conditions.retain(|it| it.type_ != RESTORED);
+        return false;
+    };
+    let backup = status.backup.get_or_insert_default();
+    if told
+        .as_ref()
+        .is_some_and(|it| it.reason == Reason::RestoreFailed)
+    {
+        // The spec was edited after the failure.
+        backup.restore_failures = None;
+    }
+    let (takers, has_data) = takers(subject, backup.restored.is_some());
+    let job = format!("restore-{}", subject.wanted.cluster_uid);
+    let state = match mover::run(facts, &job) {
+        Some(Run::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
+            (backup.restored, backup.restore_failures) = (Some(restored), None);
+            step.job = Some(job);
+            Ok(None)
+        }
+        Some(Run::Running) => {
+            step.job = Some(job);
+            // A failure is shown until a try succeeds.
+            return true;
+        }
+        _ if has_data => finish(facts, subject, from, status, step),
+        Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(Reason::RestoreFailed, why)),
+        Some(Run::Ended(Outcome::Failed(why), at)) => {
+            let failure = count_failure(status, at, &why);
+            step.job = is_pausing(facts, status).then_some(job);
+            Err(failure)
+        }
+        // The founder has not said it yet.
+        Some(Run::Ended(..)) => {
+            step.job = Some(job);
+            Ok(None)
+        }
+        Some(Run::Waiting(_)) | None => {
+            match begin(facts, subject, (from, &job), &takers, status, step) {
+                Ok(()) if told.is_some_and(|told| told.reason == Reason::RestoreRetrying) => {
+                    return true;
+                }
+                begun => begun.map(|()| None),
+            }
+        }
+    };
+    let progress = format!("a backup of {} is being restored", from.database_name);
+    match &state {
+        Ok(Some(message)) => subject.say(status, (RESTORED, true, Reason::Restored, message)),
+        Ok(None) => subject.say(status, (RESTORED, false, Reason::Restoring, &progress)),
+        Err(Refusal { reason, message }) => {
+            subject.say(status, (RESTORED, false, *reason, message));
+        }
+    }
+    step.again = Some(SOON);
+    // A Database that serves is backed up, also while its check waits.
+    !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
+}
+
+/// Counts the attempt that failed at this time, once. Returns the state of the restore after it.
+fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refusal {
+    let failures = &mut status.backup.get_or_insert_default().restore_failures;
+    let count = failures.as_ref().map_or(1, |it| {
+        it.count + u32::from(since(it.last_failure_time.0, at) > 0)
+    });
+    *failures = Some(RestoreFailures {
+        count,
+        last_failure_time: at.into(),
+    });
+    if count < MAX_ATTEMPTS {
+        refuse(
+            Reason::RestoreRetrying,
+            format!("attempt {count} of {MAX_ATTEMPTS} failed: {why}"),
+        )
+    } else {
+        refuse(
+            Reason::RestoreFailed,
+            format!("gave up after {count} attempts: {why}"),
+        )
+    }
+}
+
+/// Whether the pause after the last failed attempt is still running.
+fn is_pausing(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
+    let failures = status
+        .backup
+        .as_ref()
+        .and_then(|it| it.restore_failures.as_ref());
+    failures.is_some_and(|it| {
+        since(it.last_failure_time.0, facts.now) < AGAIN << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
+    })
+}
+
+/// Members that can receive the data now, and whether it has arrived. `is_sent`: the mover has reported success.
+fn takers(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
+    let manifest = &subject.wanted.manifest;
+    if manifest.restores_running() {
+        // One member's report proves nothing. If the mover's was lost, the others are asked: for a loaded cluster
+        // the verb succeeds without any effect.
+        let mut takers = subject.serving();
+        takers.retain(|member| !member.restored && subject.is_ready());
+        let is_reported = subject.members().flatten().any(|member| member.restored);
+        let is_unanimous = subject.members().all(|it| it.is_some_and(|it| it.restored));
+        let was_open = !bootstrap_record::was_never_open(subject.snapshot, manifest);
+        return (takers, was_open || is_reported && (is_sent || is_unanimous));
+    }
+    let mut groups = subject.database().status.iter().flat_map(|it| &it.groups);
+    let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
+    let named = group.and_then(|group| group.bootstrap_member.as_ref());
+    let founder = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
+    let can_load =
+        |it: &&MemberStatus| it.view_generation.is_some() && has_current_pod(subject, &it.member);
+    (
+        Vec::from_iter(founder.filter(can_load)),
+        group.is_some_and(|it| it.bootstrapped) || founder.is_some_and(|it| it.restored),
+    )
+}
+
+/// Whether the latest edit has reached a member's pod. A retry in the old pod would fail as before.
+fn has_current_pod(subject: Subject<'_>, member: &str) -> bool {
+    let database = subject.database();
+    let status = database
+        .status
+        .iter()
+        .filter(|it| it.observed_generation == database.metadata.generation);
+    let mut records = status.flat_map(|it| &it.groups).flat_map(|it| &it.members);
+    let revision = subject.snapshot.objects.pod(member).map(pods::revision);
+    records.any(|it| it.name == member && Some(it.revision) == revision)
+}
+
+fn begin(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    (from, job): (&RestoreFrom, &str),
+    takers: &[&MemberStatus],
+    status: &mut DatabaseStatus,
+    step: &mut Step,
+) -> Result<(), Refusal> {
+    let (store, repository) = facts.offers.source(from)?;
+    masking::named(store, from)?;
+    // Once the founder's volume is made from it, the snapshot may go.
+    let volume = &mut status.backup.get_or_insert_default().volume;
+    if volume.is_none() {
+        *volume = volume_snapshots::chosen(facts, subject, from, step)?;
+    }
+    let choice = choice(subject, from, volume.clone());
+    if takers.is_empty() {
+        return Ok(());
+    }
+    let (names, domain) = (
+        takers.iter().map(|it| &it.member),
+        &subject.snapshot.operator.cluster_domain,
+    );
+    let mut cluster = mover::cluster(subject.database(), names, domain);
+    cluster.repository = repository;
+    let work = Work::Task(Task::Restore(cluster, Box::new(choice)));
+    mover::want(facts, subject, job, (store, work), step);
+    mover::not_started(facts, job)
+}
+
+fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
+    Choice {
+        engine: subject.wanted.manifest.engine.clone(),
+        backup: from.backup_name.clone(),
+        time: from.target_time,
+        mask: from.mask_statements.clone(),
+        position: from.target_position.clone(),
+        max_bytes: preflight::max_backup_bytes(subject),
+        volume,
+        ..Choice::default()
+    }
+}
+
+/// Has the data masked, then checked; answers what it is when that is done.
+fn finish(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    from: &RestoreFrom,
+    status: &mut DatabaseStatus,
+    step: &mut Step,
+) -> Result<Option<String>, Refusal> {
+    // Some engines load the data only when they bootstrap.
+    let degraded = subject.database().true_condition("Degraded");
+    if let Some(failed) = degraded.filter(|it| it.reason == Reason::BootstrapFailed)
+        && !is_pausing(facts, status)
+    {
+        return Err(count_failure(status, facts.now, &failed.message));
+    }
+    let is_masked = status
+        .backup
+        .as_ref()
+        .is_some_and(|it| it.masked_by.is_some());
+    let is_new = bootstrap_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
+    if from.mask_name.is_some() && !is_masked && is_new {
+        status.backup.get_or_insert_default().masked_by =
+            Some(masking::advance(facts, subject, from, step)?);
+        return Ok(None);
+    }
+    let restored = status.backup.as_ref().and_then(|it| it.restored.as_ref());
+    let what = restored.map_or(format!("a backup of {}", from.database_name), |it| {
+        let point = from
+            .target_position
+            .clone()
+            .unwrap_or(it.time.0.to_string());
+        format!(
+            "{} as it was at {point}, from backup {}",
+            from.database_name, it.backup
+        )
+    });
+    let masked = from
+        .mask_name
+        .as_ref()
+        .map(|mask| format!("; masked by {mask}"));
+    // Agents forget warnings when they restart, as they do at the end of an in-place restore.
+    let warnings = status
+        .warnings
+        .iter()
+        .filter(|it| it.verb == Verb::Restore.name());
+    let warnings = warnings.map(|it| format!("; warning: {}", it.message));
+    let what = [what].into_iter().chain(masked).chain(warnings).collect();
+    verify(facts, subject, from, what, status, step)
+}
+
+/// Has the data checked once the Database is ready; answers what it is when that is done.
+fn verify(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    from: &RestoreFrom,
+    what: String,
+    status: &mut DatabaseStatus,
+    step: &mut Step,
+) -> Result<Option<String>, Refusal> {
+    let is_staging = staging::target(subject.database()).is_some();
+    let is_changing = status.groups.iter().any(|it| !it.changes.is_empty());
+    let job = format!("verify-{}", subject.wanted.cluster_uid);
+    let run = mover::run(facts, &job);
+    step.job = run.as_ref().map(|_| job.clone());
+    match run {
+        Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(Reason::VerificationFailed, why)),
+        Some(Run::Ended(Outcome::Failed(why), at)) if is_staging => {
+            let failure = count_failure(status, at, &why);
+            step.job.take_if(|_| !is_pausing(facts, status));
+            Err(failure)
+        }
+        Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
+            step.job.take_if(|_| since(at, facts.now) >= AGAIN);
+            Err(refuse(Reason::NotVerifiedYet, why))
+        }
+        Some(Run::Ended(..)) => Ok(Some(format!("{what}; checked"))),
+        Some(Run::Running) => Ok(None),
+        _ if !subject.is_ready() || is_staging && is_changing => Ok(None),
+        None if !subject.is_closed() && facts.backups.iter().any(|backup| is_open(backup)) => {
+            Ok(None)
+        }
+        _ if !subject.wanted.has(Verb::Verify) => Ok(Some(what)),
+        Some(Run::Waiting(_)) | None => {
+            let first = subject.serving().first().map(|member| &member.member);
+            let cluster = mover::cluster(
+                subject.database(),
+                first,
+                &subject.snapshot.operator.cluster_domain,
+            );
+            let store = facts.offers.store(&from.store_name)?;
+            let is_new =
+                bootstrap_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
+            if first.is_some() {
+                mover::want(
+                    facts,
+                    subject,
+                    &job,
+                    (
+                        store,
+                        Work::Task(Task::Verify(cluster, from.mask_name.is_some() && is_new)),
+                    ),
+                    step,
+                );
+            }
+            mover::not_started(facts, &job).map(|()| None)
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! What status says of a Database's backups. Invariant: it is Protected only by backups that are complete, of
+//! this cluster, and in the store that it names; and nothing in it changes while all is well and nothing is due.
+
+use backlot_api::Reason;
+use backlot_api::protection::BackupSettings;
+use backlot_api::reason::has_reason;
+use backlot_api::{DatabaseStatus, labels};
+use backlot_standard::backup::LogState;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use super::log_status::{archive_problem, lacks_base, log, log_start, time};
+use super::verification::{self, VERIFIED};
+use super::{
+    Facts, PROTECTED, Subject, conditions_of, execution, find, made, preflight, presence, schedule,
+    since, taken, volume_snapshots,
+};
+use crate::lifecycle::stopping::final_archive;
+use crate::model::names;
+use crate::model::reason::{Refusal, refuse};
+use crate::model::snapshot::label;
+
+pub(super) fn tell(
+    [facts, of_snapshots]: [&Facts<'_>; 2],
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+) {
+    let own = subject.own(facts);
+    let ends = || {
+        own.iter()
+            .filter_map(|backup| Some(taken(backup)?.completion_time.clone()))
+    };
+    let trials = own
+        .iter()
+        .filter_map(|backup| find(conditions_of(backup), VERIFIED));
+    let verified = trials
+        .filter(|it| it.status == "True")
+        .map(|it| it.last_transition_time.clone());
+    let log = log(subject);
+    let told = status.backup.get_or_insert_default();
+    told.last_backup_time = ends().max();
+    told.last_volume_snapshot_time = volume_snapshots::last(of_snapshots, subject);
+    told.earliest_restore_time = log_start(facts, subject).or(ends().min());
+    told.last_verification_time = verified.max().max(told.last_verification_time.take());
+    let has_log = own
+        .iter()
+        .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
+    let before_gap = archive_problem(facts, subject).and_then(|it| time(it.recoverable_to?));
+    told.latest_restore_time = match log.filter(|_| has_log) {
+        _ if before_gap.is_some() => before_gap,
+        Some(LogState::Current) => None,
+        Some(LogState::Behind(until)) => time(until).max(ends().max()),
+        Some(LogState::New) | None => ends().max(),
+    };
+    let verified = told.last_verification_time.clone();
+    let Some(settings) = subject.settings else {
+        return status
+            .conditions
+            .retain(|condition| condition.type_ != PROTECTED);
+    };
+    let mut parts = [
+        backups(facts, subject, settings),
+        archive(facts, subject, settings).map(str::to_owned),
+        presence::verdict(facts, subject).map(|()| String::new()),
+        trials_of(facts, subject, settings, verified),
+        volume_snapshots::verdict(of_snapshots, subject).map(|()| String::new()),
+        preflight::is_restorable(facts, subject).map(|()| String::new()),
+    ];
+    // What has an alert of its own is not hidden by a backup that failed for the same cause.
+    let is_behind = matches!(log, Some(LogState::Behind(_)));
+    let is_grave = |it: &Refusal| {
+        [Reason::VerificationFailed, Reason::ArchiveDamaged].contains(&it.reason)
+            || it.reason == Reason::LogArchiveLagging && is_behind
+    };
+    parts.sort_by_key(|part| !part.as_ref().is_err_and(is_grave));
+    set_protected(subject, status, parts.into_iter().collect());
+}
+
+fn set_protected(
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+    verdict: Result<String, Refusal>,
+) {
+    match verdict {
+        Ok(message) => subject.say(status, (PROTECTED, true, Reason::BackedUp, &message)),
+        Err(Refusal { reason, message }) => {
+            subject.say(status, (PROTECTED, false, reason, &message));
+        }
+    }
+}
+
+/// Updates the status of a stopped Database, whose members no longer report on the log.
+pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut DatabaseStatus) {
+    if subject.settings.is_some() && subject.own(facts).iter().all(|it| taken(it).is_none()) {
+        let message = "the current data has no backup; start the Database to take one";
+        return subject.say(status, (PROTECTED, false, Reason::NoBackupYet, message));
+    }
+    if let Err(Refusal { reason, message }) = presence::verdict(facts, subject) {
+        return subject.say(status, (PROTECTED, false, reason, &message));
+    }
+    let has_recovered = presence::last_check(facts, subject)
+        .zip(find(&status.conditions, PROTECTED))
+        .is_some_and(|(check, protected)| {
+            has_reason(protected, &[Reason::ArchiveDamaged, Reason::StoreFailed])
+                && protected.last_transition_time < check.time
+        });
+    if let Some((settings, stop)) = subject
+        .settings
+        .zip(status.stop.as_ref())
+        .filter(|_| has_recovered)
+    {
+        // The failed check may have hidden another problem. Nothing becomes overdue during a stop.
+        let at_stop = Facts {
+            now: stop.request_time.0,
+            ..*facts
+        };
+        let verified = status
+            .backup
+            .as_ref()
+            .and_then(|it| it.last_verification_time.clone());
+        let verdict = trials_of(&at_stop, subject, settings, verified)
+            .and(preflight::is_restorable(&at_stop, subject))
+            .and(backups(&at_stop, subject, settings));
+        set_protected(subject, status, verdict);
+    }
+    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    let Some(stop) = status.stop.clone().filter(|_| has_log) else {
+        return;
+    };
+    if stop.log_archived {
+        status
+            .backup
+            .get_or_insert_default()
+            .latest_restore_time
+            .get_or_insert(stop.request_time);
+    }
+    if !stop.log_archived || stop.final_archive_failed {
+        subject.say(
+            status,
+            (
+                PROTECTED,
+                false,
+                Reason::FinalLogNotArchived,
+                final_archive::NOT_ARCHIVED_MESSAGE,
+            ),
+        );
+    }
+}
+
+fn backups(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    settings: &BackupSettings,
+) -> Result<String, Refusal> {
+    execution::method(subject)?;
+    let store = facts.offers.store(&settings.store_name)?;
+    let probe = store
+        .status
+        .as_ref()
+        .and_then(|it| find(&it.conditions, "Ready"));
+    if let Some(failed) = probe.filter(|it| it.reason == Reason::StoreFailed) {
+        return Err(refuse(
+            Reason::StoreFailed,
+            format!("BackupStore {}: {}", settings.store_name, failed.message),
+        ));
+    }
+    let own = subject.own(facts);
+    let newest = own
+        .iter()
+        .rev()
+        .find_map(|backup| Some((backup, taken(backup)?)));
+    let due = schedule::next(
+        subject,
+        &settings.policy.schedule,
+        newest.map_or(facts.now, |it| made(it.0)),
+    )?;
+    let mut later = own
+        .iter()
+        .rev()
+        .take_while(|backup| taken(backup).is_none());
+    let of_schedule = later
+        .clone()
+        .filter(|it| label(**it, labels::SCHEDULED).is_some());
+    let mut failed =
+        of_schedule.filter_map(|it| Some((it.name_any(), find(conditions_of(it), "Failed")?)));
+    if let Some((name, failed)) = failed.next() {
+        return Err(refuse(
+            Reason::BackupFailed,
+            format!("{name}: {}", failed.message),
+        ));
+    }
+    let open = later.find_map(|it| {
+        find(conditions_of(it), "Complete").filter(|it| it.reason == Reason::Waiting)
+    });
+    let why = open
+        .map(|open| format!(": {}", open.message))
+        .unwrap_or_default();
+    let Some((_, newest)) = newest.filter(|_| !schedule::has_other_data(facts, subject)) else {
+        return Err(refuse(
+            Reason::NoBackupYet,
+            format!("the first backup is not complete{why}"),
+        ));
+    };
+    if since(due, facts.now)
+        > schedule::GRACE + since(newest.start_time.0, newest.completion_time.0)
+    {
+        return Err(refuse(
+            Reason::BackupOverdue,
+            format!("the backup of {due} is not complete{why}"),
+        ));
+    }
+    Ok(format!("last backup at {}", newest.completion_time.0))
+}
+
+fn archive(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    settings: &BackupSettings,
+) -> Result<&'static str, Refusal> {
+    if !settings.policy.log_archive {
+        return Ok("");
+    }
+    if crate::records::origin::is_copy(subject.database()) {
+        return Ok("; a mirror stores no log");
+    }
+    if !subject.archives() {
+        // A store's default is for all types.
+        let class = &subject.wanted.class;
+        let message = format!(
+            "spec.backup.logArchive: class {class} has no log to archive; remove the field"
+        );
+        return subject.database().spec.backup.as_ref().map_or(Ok(""), |_| {
+            Err(refuse(Reason::LogArchiveUnsupported, message))
+        });
+    }
+    if let Some(problem) = archive_problem(facts, subject) {
+        let message = format!("{}. A new backup is taken automatically", problem.message);
+        return Err(refuse(Reason::ArchiveDamaged, message));
+    }
+    let pod = names::archiver(facts.offers.namespace, &settings.store_name);
+    let hint = format!(
+        "kubectl logs -n {} {pod}",
+        subject.snapshot.operator.namespace
+    );
+    let own = subject.own(facts);
+    let has_base = own
+        .iter()
+        .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
+    match log(subject) {
+        Some(LogState::Current) if has_base && !lacks_base(facts, subject) => {
+            Ok("; the log is stored every minute")
+        }
+        Some(LogState::Current) => Err(refuse(
+            Reason::NoBackupYet,
+            "no backup was made since the log is stored",
+        )),
+        Some(LogState::Behind(until)) => {
+            let until = Timestamp::from_second(until).unwrap_or_default();
+            let message = format!(
+                "the log since {until} is in no store, and is discarded if the members' volumes fill up: {hint}"
+            );
+            Err(refuse(Reason::LogArchiveLagging, message))
+        }
+        Some(LogState::New) | None => Err(refuse(
+            Reason::LogArchiveLagging,
+            format!("no member says that its log is stored: {hint}"),
+        )),
+    }
+}
+
+fn trials_of(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    settings: &BackupSettings,
+    verified: Option<Time>,
+) -> Result<String, Refusal> {
+    let Some(interval) = settings.policy.verify else {
+        return Ok(String::new());
+    };
+    if let Some(failed) = verification::last(facts, subject).filter(|last| last.status == "False") {
+        return Err(refuse(
+            Reason::VerificationFailed,
+            format!("a backup could not be restored: {}", failed.message),
+        ));
+    }
+    let own = subject.own(facts);
+    let mut ends = own
+        .iter()
+        .filter_map(|backup| Some(taken(backup)?.completion_time.0));
+    // A backup is tried once, so a trial is due only when there is a newer one.
+    let untried = ends.find(|end| verified.as_ref().is_none_or(|verified| *end > verified.0));
+    if untried.is_some_and(|end| since(end, facts.now) > 2 * verification::seconds(interval)) {
+        let trial = verification::trial_name(subject.database());
+        return Err(refuse(
+            Reason::VerificationOverdue,
+            format!("no backup was tried for long; see Database {trial}"),
+        ));
+    }
+    Ok(verified.map_or("; none was tried yet".to_owned(), |time| {
+        format!("; one was restored at {}", time.0)
+    }))
+}

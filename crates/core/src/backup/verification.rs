@@ -1,0 +1,208 @@
+//! Trials: the newest backup and its log are restored into a Database of its own, which checks its data and is thrown away.
+//!
+//! Invariant: only a Database that names this one as its owner is ever deleted.
+
+use backlot_api::Reason;
+use backlot_api::database::{ChangePolicy, DeletionPolicy};
+use backlot_api::protection::{BackupSettings, RestoreFrom, VerificationInterval};
+use backlot_api::reason::has_reason;
+use backlot_api::{Database, DatabaseBackup, DatabaseSpec, labels};
+use backlot_standard::backup::LogState;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{Resource as _, ResourceExt as _};
+
+use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say, since, taken};
+use crate::lifecycle::volumes;
+use crate::model::quantity::show_bytes;
+
+/// Condition of a DatabaseBackup.
+pub(super) const VERIFIED: &str = "Verified";
+const DAY: i64 = 86_400;
+
+/// Name of the Database in which the backups of this one are tried.
+pub fn trial_name(database: &Database) -> String {
+    format!(
+        "verify-{:.16}-{:.8}",
+        database.name_any(),
+        database.uid().unwrap_or_default()
+    )
+}
+
+pub(super) fn seconds(interval: VerificationInterval) -> i64 {
+    match interval {
+        VerificationInterval::Daily => DAY,
+        VerificationInterval::Weekly => 7 * DAY,
+    }
+}
+
+/// What came of the newest trial whose backup is still there.
+pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Condition> {
+    let own = subject.own(facts);
+    own.into_iter()
+        .rev()
+        .find_map(|backup| find(conditions_of(backup), VERIFIED))
+}
+
+pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
+    let settings = subject
+        .settings
+        .and_then(|it| Some((it, it.policy.verify?)));
+    let own = subject.own(facts);
+    let is_untried = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
+    if let Some(trial) = facts.trial {
+        let mut owners = trial.owner_references().iter();
+        if !owners.any(|owner| Some(&owner.uid) == subject.database().metadata.uid.as_ref()) {
+            return;
+        }
+        step.again = Some(SOON);
+        let tried = trial
+            .spec
+            .restore_from
+            .as_ref()
+            .and_then(|from| from.backup_name.as_ref());
+        let backup = own
+            .iter()
+            .find(|it| taken(it).is_some_and(|it| Some(&it.snapshot) == tried));
+        match backup.filter(|backup| is_untried(backup) && settings.is_some()) {
+            Some(backup) => step.acts.extend(judge(facts, backup, trial)),
+            None if trial.metadata.deletion_timestamp.is_some() => {}
+            None => step.acts.push(Act::Discard(Box::new(trial.clone()))),
+        }
+        return;
+    }
+    let newest = own.iter().rfind(|backup| taken(backup).is_some());
+    let Some((newest, (settings, interval))) = newest.filter(|it| is_untried(it)).zip(settings)
+    else {
+        return;
+    };
+    let status = subject
+        .database()
+        .status
+        .as_ref()
+        .and_then(|status| status.backup.as_ref());
+    let last = last(facts, subject);
+    let time = last
+        .map(|it| &it.last_transition_time)
+        .max(status.and_then(|it| it.last_verification_time.as_ref()));
+    let has_failed = last.is_some_and(|last| last.status == "False");
+    if !has_failed && time.is_some_and(|time| since(time.0, facts.now) < seconds(interval)) {
+        return;
+    }
+    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    // Protected already reports a log that is not ready for replay.
+    let is_log_ready = super::log_status::log(subject) == Some(LogState::Current)
+        && super::log_status::archive_problem(facts, subject).is_none()
+        && !super::log_status::lacks_base(facts, subject);
+    if has_log && !is_log_ready {
+        return;
+    }
+    let now = Timestamp::from_second(facts.now.as_second()).unwrap_or(facts.now);
+    let base = taken(newest).filter(|it| has_log && it.log_from.is_some());
+    let replay_until = base.map(|it| it.completion_time.0.max(now));
+    step.acts.push(Act::Try(Box::new(trial(
+        subject,
+        settings,
+        newest,
+        replay_until,
+    ))));
+}
+
+/// What a trial has shown, once it has.
+fn judge(facts: &Facts<'_>, backup: &DatabaseBackup, trial: &Database) -> Option<Act> {
+    let of_trial = trial.status.as_ref();
+    let restored = of_trial.and_then(|status| find(&status.conditions, RESTORED));
+    let is_over = |it: &&Condition| {
+        it.status == "True" || has_reason(it, &[Reason::RestoreFailed, Reason::VerificationFailed])
+    };
+    let summary = of_trial.and_then(|status| status.summary.as_deref());
+    let late = format!("not restored within a day: {}", summary.unwrap_or_default());
+    // That says nothing about the backup.
+    let lacks_room = of_trial
+        .and_then(|it| find(&it.conditions, "Ready"))
+        .is_some_and(|it| it.reason == Reason::QuotaExceeded);
+    let said = match restored.filter(is_over) {
+        Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
+        None if since(trial.creation_timestamp()?.0, facts.now) > DAY && !lacks_room => {
+            (VERIFIED, false, Reason::RestoreFailed, &*late)
+        }
+        None => return None,
+    };
+    let mut backup = backup.clone();
+    let generation = backup.metadata.generation;
+    say(
+        &mut backup.status.as_mut()?.conditions,
+        said,
+        generation,
+        facts.now,
+    );
+    Some(Act::Record(Box::new(backup)))
+}
+
+/// The same Database with as few members as can hold its data.
+fn trial(
+    subject: Subject<'_>,
+    settings: &BackupSettings,
+    backup: &DatabaseBackup,
+    replay_until: Option<Timestamp>,
+) -> Database {
+    let (database, wanted) = (subject.database(), subject.wanted);
+    let accepted = database
+        .status
+        .as_ref()
+        .and_then(|status| status.accepted_spec.as_deref());
+    let fewest = wanted
+        .components
+        .iter()
+        .map(|it| it.declared.members.min)
+        .max();
+    let source = accepted.unwrap_or(&database.spec);
+    // Those types spread their data, which need not fit into one member.
+    let is_spread = wanted.manifest.restores_running();
+    let mut spec = DatabaseSpec {
+        version: Some(wanted.class_version.clone()),
+        members: if is_spread { source.members } else { fewest },
+        durability: None,
+        exposure: None,
+        changes: ChangePolicy::default(),
+        paused: false,
+        stopped: false,
+        deletion_policy: DeletionPolicy::Delete,
+        backup: None,
+        restore_from: Some(RestoreFrom {
+            store_name: settings.store_name.clone(),
+            database_name: wanted.name.clone(),
+            backup_name: taken(backup).map(|taken| taken.snapshot.clone()),
+            target_time: replay_until,
+            ..RestoreFrom::default()
+        }),
+        ..source.clone()
+    };
+    if wanted.growth.is_some() {
+        // As large as the source has grown; `maxSize` is not below that.
+        let claims = subject
+            .snapshot
+            .objects
+            .claims
+            .iter()
+            .filter_map(|claim| volumes::requested(claim));
+        let largest = claims.max().min(wanted.growth.map(|it| it.max));
+        spec.storage.size = largest
+            .map(|bytes| show_bytes(bytes).as_str().into())
+            .or(spec.storage.size);
+        spec.components
+            .iter_mut()
+            .for_each(|it| it.storage.size = None);
+    }
+    spec.components
+        .iter_mut()
+        .filter(|_| !is_spread)
+        .for_each(|component| component.members = None);
+    let mut trial = Database::new(&trial_name(database), spec);
+    trial.metadata.namespace = Some(wanted.namespace.clone());
+    trial
+        .labels_mut()
+        .insert(labels::VERIFIES.to_owned(), wanted.name.clone());
+    trial.owner_references_mut().extend(database.owner_ref(&()));
+    trial
+}

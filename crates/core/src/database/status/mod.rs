@@ -1,0 +1,471 @@
+//! Status: computed on every path, in one place, from what was observed and planned.
+
+mod members;
+mod verdict;
+mod version;
+mod warnings;
+
+use backlot_api::Reason;
+use backlot_api::database::{
+    BindingReference, DatabaseStatus, GroupStatus, LastLeader, MemberRecord, Revision,
+};
+use backlot_api::database_quota::Footprint;
+use backlot_api::labels::{CLUSTER_UID, COMPONENT, LEFT};
+use backlot_standard::request::MemberState;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::ResourceExt;
+
+use crate::backup::cutover;
+use crate::backup::{PROTECTED, RESTORED};
+use crate::lifecycle::validate::Validation;
+use crate::lifecycle::{adoption, volumes};
+use crate::model::names;
+pub use crate::model::reason::NEEDS_A_PERSON;
+use crate::model::reason::{creating, is_unapplied, stuck, truncate, working};
+use crate::model::snapshot::{Snapshot, belongs_to};
+use crate::network::{exposure, routes};
+use crate::planning::build::has_leader;
+use crate::planning::desired::Wanted;
+use crate::planning::plan::{Activity, ActivityKind, Plan};
+use crate::records::link_record::LinkRecord;
+use crate::records::origin;
+use crate::security::{credentials, tls};
+use members::Members;
+pub(crate) use verdict::verdict;
+use verdict::{Course, Verdict};
+
+/// Status after a reconcile that was planned like this.
+pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> DatabaseStatus {
+    let now = snapshot.now;
+    let previous = snapshot.database.status.clone().unwrap_or_default();
+    let generation = snapshot.database.metadata.generation;
+    if snapshot.database.metadata.deletion_timestamp.is_some() {
+        return stopping(previous, Reason::Deleting, plan, generation, now);
+    }
+    if let Some(restore) = origin::pending_switch(&snapshot.database) {
+        let status = stopping(previous, Reason::Restoring, plan, generation, now);
+        return cutover::status(snapshot, restore, status);
+    }
+    let before = previous.conditions.clone();
+    let (mut status, mut verdicts) = match &validation.followed {
+        Some(wanted) if wanted.stopped && !wanted.paused => {
+            stopped(snapshot, wanted, plan, previous)
+        }
+        Some(wanted) => {
+            let is_held = validation.held.as_ref().is_some_and(|held| held.is_edit);
+            followed(snapshot, wanted, plan, previous, is_held)
+        }
+        None => (unobserved(previous), vec![]),
+    };
+    if let Some(wanted) = &validation.followed {
+        note_exposure(
+            exposure::verdict(snapshot, wanted, &plan.groups),
+            &mut status,
+            &mut verdicts,
+        );
+    }
+    if !validation.refusals.is_empty() {
+        status.summary = Some(verdict::refused(&validation.refusals, &mut verdicts));
+    } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
+        status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
+    }
+    let followed = validation.followed.as_ref();
+    verdicts.extend(followed.and_then(|wanted| version::up_to_date(snapshot, wanted, plan)));
+    verdicts.extend(followed.map(|wanted| {
+        let (is_true, reason, message) = tls::verdict(snapshot, wanted, status.tls.as_ref());
+        verdict("Encrypted", is_true, reason, message)
+    }));
+    status.spec_refused = verdict::is_spec_refused(&validation.refusals);
+    status.unapplied_settings = followed
+        .map(|it| it.unapplied_settings.clone())
+        .unwrap_or_default();
+    status.pending_plan.clone_from(&plan.held);
+    status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
+    note_leader(&mut status, now);
+    status.warnings = warnings::collect(snapshot);
+    status.observed_generation = generation;
+    status.summary = status.summary.as_deref().map(truncate);
+    status.conditions = conditions(&before, verdicts, generation, now);
+    status
+}
+
+/// What clients outside wait for is told when all else is ready.
+fn note_exposure(
+    exposed: exposure::Verdict,
+    status: &mut DatabaseStatus,
+    verdicts: &mut [Verdict],
+) {
+    status.external_address = exposed.address;
+    let (Some(why), [ready, progressing, ..]) = (exposed.awaited, verdicts) else {
+        return;
+    };
+    if !ready.is_true {
+        return;
+    }
+    if !progressing.is_true {
+        status.summary = Some(format!("Waits: {why}"));
+        *progressing = verdict("Progressing", true, Reason::ExposurePending, &why);
+    }
+    *ready = verdict("Ready", false, Reason::ExposurePending, why);
+}
+
+fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
+    let last = status.last_leader.as_ref().map(|it| it.member.clone());
+    if let Some(member) = status
+        .leader
+        .clone()
+        .filter(|leader| Some(leader) != last.as_ref())
+    {
+        status.last_leader = Some(LastLeader {
+            member,
+            previous_member: last,
+            start_time: Time(now),
+        });
+    }
+}
+
+/// Status of a Database whose members follow a spec, and the verdicts on it: Ready first.
+fn followed(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    plan: &Plan,
+    previous: DatabaseStatus,
+    is_held: bool,
+) -> (DatabaseStatus, Vec<Verdict>) {
+    let leader = routes::leader(snapshot, wanted).map(|status| status.member.clone());
+    let available = verdict::available(snapshot, wanted, plan, leader.as_deref());
+    let Members {
+        all,
+        joined,
+        ready,
+        unhealthy,
+        returning,
+    } = Members::of(snapshot, &wanted.manifest, &plan.groups);
+    let wants: usize = wanted.components.iter().map(|it| it.members as usize).sum();
+    let first = |kind| plan.activities.iter().find(|it| it.kind == kind);
+    let is_new = plan.groups.iter().any(|group| !group.bootstrapped);
+    let is_changing = joined.len() < all || plan.groups.iter().any(|it| !it.changes.is_empty());
+    let engine = verdict::engine(snapshot, &joined, is_changing);
+    let is_urgent = |it: &&Activity| {
+        // Who is not well comes first; that may be why.
+        it.reason != Reason::VolumeNearlyFull || unhealthy.is_empty() && engine.is_none()
+    };
+    let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
+    let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
+    let is_settled = is_up && first(ActivityKind::Working).is_none();
+    let mut closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);
+    let blocked = verdict::writes_blocked(snapshot, &joined).filter(|_| available.is_true);
+    let is_running = is_up && closed.is_none();
+    let is_complete = is_running && blocked.is_none();
+    let available = blocked.unwrap_or(available);
+    let available = closed.as_ref().map_or(available, |it| {
+        verdict("Available", false, it.reason, &it.message)
+    });
+    let failure = closed.take_if(|it| it.kind == ActivityKind::Stuck);
+    let obstacle = first(ActivityKind::Stuck)
+        .filter(is_urgent)
+        .or(failure.as_ref());
+    let unplanned = unplanned_work(is_new, returning).or(closed);
+    let unplanned = unplanned.filter(|_| !wanted.paused && obstacle.is_none());
+    let course = Course {
+        obstacle,
+        pause: first(ActivityKind::Paused),
+        work: first(ActivityKind::Working).or(unplanned.as_ref()),
+    };
+    let counts = format!("{ready} of {wants} members are ready");
+    // Or people would expect the edit in the window, for which an earlier one waits.
+    let work = course
+        .work
+        .filter(|it| !is_held || it.reason != Reason::WaitingForMaintenanceWindow);
+    let told = Course { work, ..course };
+    let ready_now = verdict::ready(is_running, &counts, &unhealthy, told, &available);
+    let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
+    let outage = verdict::outage(snapshot, plan, &available);
+    let verdicts = vec![
+        ready_now,
+        verdict::progressing(course),
+        verdict::degraded(is_complete, &unhealthy, course.obstacle, engine, outage),
+        available,
+    ];
+    let status = DatabaseStatus {
+        ready_members: u32::try_from(ready).ok(),
+        desired_members: u32::try_from(wants).ok(),
+        leader: leader.filter(|_| has_leader(wanted)),
+        summary: Some(summary),
+        ..planned(snapshot, wanted, plan, previous)
+    };
+    (status, verdicts)
+}
+
+/// The same of one that is to be stopped: nobody is missed.
+fn stopped(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    plan: &Plan,
+    previous: DatabaseStatus,
+) -> (DatabaseStatus, Vec<Verdict>) {
+    let (stop, mut all) = (plan.activities.last(), plan.activities.iter());
+    let told = all.find(|it| it.kind == ActivityKind::Stuck).or(stop);
+    let (reason, message) = told.map_or((Reason::Stopped, ""), |it| (it.reason, &*it.message));
+    let is = |kind| told.is_some_and(|it| it.kind == kind);
+    let available = if let Some(stop) =
+        stop.filter(|it| [Reason::Stopping, Reason::Stopped].contains(&it.reason))
+    {
+        verdict("Available", false, stop.reason, "spec.stopped is set")
+    } else {
+        let leader = routes::leader(snapshot, wanted).map(|it| &*it.member);
+        verdict::available(snapshot, wanted, plan, leader)
+    };
+    let verdicts = vec![
+        verdict("Ready", false, reason, message),
+        verdict("Progressing", is(ActivityKind::Working), reason, message),
+        verdict("Degraded", is(ActivityKind::Stuck), reason, message),
+        available,
+    ];
+    let status = DatabaseStatus {
+        summary: Some(format!("{reason}: {message}")),
+        stop: Some(crate::lifecycle::stopping::final_archive::status(snapshot)),
+        ..planned(snapshot, wanted, plan, unobserved(previous))
+    };
+    (status, verdicts)
+}
+
+/// What follows from the plan alone.
+fn planned(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    plan: &Plan,
+    previous: DatabaseStatus,
+) -> DatabaseStatus {
+    let bound = wanted.manifest.bound_component();
+    let runs = plan.groups.iter().find_map(oldest_revision);
+    DatabaseStatus {
+        cluster_uid: Some(wanted.cluster_uid.clone()),
+        version: runs.map(|revision| revision.version.clone()),
+        footprint: Some(footprint(snapshot, wanted, plan, previous.footprint)),
+        class_version: Some(wanted.class_version.clone()),
+        stop: None,
+        image: runs.map(|revision| revision.image.clone()),
+        // What `spec.members` scales, and the pods by which it may be scaled.
+        members: joined_members(plan, bound),
+        selector: Some(format!(
+            "{CLUSTER_UID}={},{COMPONENT}={bound}",
+            wanted.cluster_uid
+        )),
+        binding: Some(BindingReference {
+            name: names::binding_secret(&wanted.name),
+        }),
+        link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
+        secret_serial: credentials::highest_serial(snapshot),
+        processed_requests: adoption::requests(snapshot, wanted),
+        groups: dated(&plan.groups, snapshot.now),
+        rotation: plan.rotation.clone().or(previous.rotation.clone()),
+        tls: plan
+            .tls
+            .clone()
+            .or(previous.tls.clone())
+            .filter(|_| wanted.tls.is_some()),
+        ..previous
+    }
+}
+
+/// What the spec reserves. What an earlier one had beyond that is free only when members and volumes have let it go.
+fn footprint(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    plan: &Plan,
+    before: Option<Footprint>,
+) -> Footprint {
+    let members = plan.groups.iter().flat_map(|group| {
+        group.members.iter().map(|member| {
+            let revision = group
+                .revisions
+                .iter()
+                .find(|it| it.number == member.revision);
+            Footprint {
+                members: 1,
+                memory_bytes: revision.map_or(0, |it| it.memory_bytes),
+                storage_bytes: 0,
+            }
+        })
+    });
+    let claims =
+        snapshot.objects.claims.iter().filter(|it| {
+            belongs_to(*it, &wanted.cluster_uid) && !it.annotations().contains_key(LEFT)
+        });
+    let volumes = claims.map(|it| Footprint {
+        storage_bytes: volumes::requested(it).unwrap_or(0),
+        ..Footprint::default()
+    });
+    let held = before
+        .unwrap_or_default()
+        .zip_with(members.chain(volumes).sum(), u64::min);
+    wanted.footprint.zip_with(held, u64::max)
+}
+
+/// Why clients are kept out, if they are.
+fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Activity> {
+    let database = &snapshot.database;
+    let told = origin::told(database);
+    let how = told
+        .map(|it| format!(": {}", it.message))
+        .unwrap_or_default();
+    let reason = if is_settled {
+        Reason::Loading
+    } else {
+        Reason::Restoring
+    };
+    let message = format!("no client is let in yet{how}");
+    let activity = match told.map(Reason::of) {
+        Some(Reason::VerificationFailed) => stuck(Reason::VerificationFailed, message),
+        None | Some(Reason::Restoring | Reason::Masking) => working(reason, message),
+        Some(_) => stuck(reason, message),
+    };
+    origin::is_closed(database, &wanted.manifest).then_some(activity)
+}
+
+/// What goes on without a step of the plan.
+fn unplanned_work(is_new: bool, returning: Option<&str>) -> Option<Activity> {
+    let comes_back = |member| working(Reason::MembersRecovering, format!("{member} comes back"));
+    is_new.then(creating).or_else(|| returning.map(comes_back))
+}
+
+fn joined_members(plan: &Plan, component: &str) -> u32 {
+    let groups = plan.groups.iter();
+    let of_component = groups.filter(|group| group.component == component);
+    let members = of_component.flat_map(|group| &group.members);
+    let joined = members.filter(|member| member.state == MemberState::Joined);
+    u32::try_from(joined.count()).unwrap_or(u32::MAX)
+}
+
+/// The revision that members run: the old one until the last member has left it.
+fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
+    let runs = |member: &&MemberRecord| member.revision != group.revision;
+    let number = group
+        .members
+        .iter()
+        .find(runs)
+        .map_or(group.revision, |member| member.revision);
+    group
+        .revisions
+        .iter()
+        .find(|revision| revision.number == number)
+}
+
+/// Changes that begin now get their time.
+fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
+    let mut groups = groups.to_vec();
+    for change in groups.iter_mut().flat_map(|group| &mut group.changes) {
+        change.start_time.get_or_insert(Time(now));
+    }
+    groups
+}
+
+/// Status while all members are stopped, for this reason.
+fn stopping(
+    previous: DatabaseStatus,
+    reason: Reason,
+    plan: &Plan,
+    generation: Option<i64>,
+    now: Timestamp,
+) -> DatabaseStatus {
+    let message = plan.activities.first().map_or_else(
+        || "is deleted".to_owned(),
+        |activity| activity.message.clone(),
+    );
+    let activity = plan.activities.first();
+    let obstacle = activity.filter(|it| it.kind == ActivityKind::Stuck);
+    let mut verdicts = vec![
+        verdict("Ready", false, reason, message.clone()),
+        verdict("Progressing", obstacle.is_none(), reason, message.clone()),
+    ];
+    verdicts.extend(obstacle.map(|it| verdict("Degraded", true, it.reason, message.clone())));
+    DatabaseStatus {
+        observed_generation: generation,
+        spec_refused: false,
+        summary: Some(truncate(&format!("{reason}: {message}"))),
+        conditions: conditions(&previous.conditions, verdicts, generation, now),
+        ..unobserved(previous)
+    }
+}
+
+/// A status without what nobody looks at now.
+fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
+    DatabaseStatus {
+        ready_members: None,
+        desired_members: None,
+        leader: None,
+        ..previous
+    }
+}
+
+/// Conditions with times: a time changes only with its status. Conditions of types that are not judged
+/// now are unknown, but for those that [`crate::backup`] or [`crate::health`] manages.
+pub(crate) fn conditions(
+    previous: &[Condition],
+    verdicts: Vec<Verdict>,
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Vec<Condition> {
+    let mut conditions: Vec<Condition> = verdicts
+        .into_iter()
+        .map(|verdict| {
+            let status = if verdict.is_true { "True" } else { "False" };
+            let same = previous
+                .iter()
+                .find(|condition| condition.type_ == verdict.kind && condition.status == status);
+            Condition {
+                type_: verdict.kind.to_owned(),
+                status: status.to_owned(),
+                reason: verdict.reason.to_string(),
+                message: truncate(&verdict.message),
+                observed_generation: generation,
+                last_transition_time: same.map_or_else(
+                    || Time(now),
+                    |condition| condition.last_transition_time.clone(),
+                ),
+            }
+        })
+        .collect();
+    let kept = previous
+        .iter()
+        .filter(|known| {
+            !conditions
+                .iter()
+                .any(|condition| condition.type_ == known.type_)
+        })
+        .map(|known| match &*known.type_ {
+            PROTECTED | RESTORED => known.clone(),
+            _ if crate::model::conditions::is_managed(known) => known.clone(),
+            _ => unjudged(known, generation, now),
+        })
+        .collect::<Vec<_>>();
+    conditions.extend(kept);
+    conditions
+}
+
+fn unjudged(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condition {
+    let is_new = known.status != "Unknown";
+    Condition {
+        status: "Unknown".to_owned(),
+        reason: Reason::NotObserved.to_string(),
+        message: "members are not looked at now; Ready says why".to_owned(),
+        observed_generation: generation,
+        last_transition_time: if is_new {
+            Time(now)
+        } else {
+            known.last_transition_time.clone()
+        },
+        ..known.clone()
+    }
+}
+
+/// Name of a Database for logs: `namespace/name`.
+pub fn title(snapshot: &Snapshot) -> String {
+    format!(
+        "{}/{}",
+        snapshot.database.namespace().unwrap_or_default(),
+        snapshot.database.name_any()
+    )
+}

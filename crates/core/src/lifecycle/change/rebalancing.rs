@@ -1,0 +1,86 @@
+//! Spreading data after the set of members has changed, for types that need it.
+
+use backlot_api::Reason;
+use backlot_api::database::{Change, ChangeKind, GroupStatus};
+use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::request::CallReason;
+use backlot_standard::verb::Verb;
+
+use super::{Progress, how_far, why_not_done};
+use crate::model::reason::{stuck, working};
+use crate::planning::cluster::Group;
+use crate::planning::plan::Plan;
+
+/// Spreads data when the members are others than at the last time. Busy until it is done.
+pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
+    let names: Vec<_> = group
+        .record
+        .members
+        .iter()
+        .map(|member| member.name.as_str())
+        .collect();
+    let members = names.join(",");
+    let first = names.first().copied().unwrap_or_default();
+    if !group.image(first).has(Verb::Rebalance)
+        || group.record.rebalanced_for.as_deref() == Some(&members)
+    {
+        next.changes
+            .retain(|change| change.kind != ChangeKind::Rebalance);
+        return Progress::Settled;
+    }
+    let number = group.record.rebalances + 1;
+    // Counted, so that the way back to a set that was there before is another operation.
+    let volumes = group
+        .record
+        .members
+        .iter()
+        .filter_map(|member| member.incarnation.as_deref());
+    let volumes = short_hash(&volumes.collect::<Vec<_>>().join(","));
+    let id = format!("rebalance/{}/{number}/{volumes}", group.id_part());
+    let recorded = group
+        .changes(ChangeKind::Rebalance)
+        .find(|change| change.operation.as_ref() == Some(&id));
+    let asked = recorded.and_then(|change| change.executor.as_ref());
+    let report = asked.and_then(|asked| group.operation_report(asked, &id));
+    if report.is_some_and(|report| report.state == OperationState::Done) {
+        next.rebalanced_for = Some(members);
+        next.rebalances = number;
+        next.changes
+            .retain(|change| change.kind != ChangeKind::Rebalance);
+        plan.activities
+            .push(working(Reason::Rebalanced, "data was spread"));
+        return Progress::Busy;
+    }
+    plan.activities.push(match report {
+        Some(report) if report.state == OperationState::Failed => {
+            stuck(Reason::RebalanceFailed, why_not_done(report))
+        }
+        other => working(
+            Reason::Rebalancing,
+            format!("spreads data{}", how_far(other)),
+        ),
+    });
+    if let Some(asked) = asked.filter(|asked| group.is_running(asked)) {
+        let act = Act::Verb(Verb::Rebalance);
+        plan.operations
+            .push(group.operation(asked, &id, act, CallReason::Create, asked));
+    } else {
+        next.changes
+            .retain(|change| change.kind != ChangeKind::Rebalance);
+        let place = group.place(Verb::Rebalance, first);
+        next.changes.extend(place.map(|place| Change {
+            executor: Some(place.clone()),
+            operation: Some(id),
+            ..Change::new(ChangeKind::Rebalance, &place)
+        }));
+    }
+    Progress::Busy
+}
+
+/// FNV-1a: only names an operation, collisions within one group do not matter.
+fn short_hash(text: &str) -> String {
+    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    format!("{hash:016x}")
+}

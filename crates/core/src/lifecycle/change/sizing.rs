@@ -1,0 +1,105 @@
+//! How many members a group has: ordinals that come, members that are chosen to go, and members that
+//! were to go and are wanted after all.
+
+use std::cmp::Ordering;
+
+use backlot_api::Reason;
+use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
+use backlot_standard::manifest::StartOrder;
+
+use super::removal;
+use crate::model::names;
+use crate::model::reason::{Activity, counted, stuck};
+use crate::planning::cluster::{Group, stays};
+use crate::records::staging;
+
+/// Brings the number of records to the wanted one; answers what stands in the way.
+pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activity> {
+    let staying = next.members.iter().filter(|member| stays(member)).count();
+    let awaits = |kind| {
+        group
+            .changes(kind)
+            .any(|change| group.member(&change.member).is_some_and(stays))
+    };
+    let wanted = group.component.members as usize;
+    // A successor is there beside the member that it replaces.
+    let target = wanted
+        + usize::from(awaits(ChangeKind::Move) || awaits(ChangeKind::Rebuild) && staying > wanted);
+    let obstacle = match staying.cmp(&target) {
+        Ordering::Less => {
+            // Who is lost with its volume, or is rebuilt, keeps its place until it has left.
+            let is_replaced = |member: &&MemberRecord| {
+                !stays(member)
+                    && (group.lost_claim(member).is_some()
+                        || group.change(ChangeKind::Rebuild, &member.name).is_some())
+            };
+            let replaced = next.members.iter().filter(is_replaced).count();
+            let missing = (target - staying).saturating_sub(replaced);
+            let missing = removal::take_back(group, next, missing);
+            grow(group, next, missing)
+        }
+        Ordering::Equal => None,
+        Ordering::Greater => removal::choose(group, next, staying - target),
+    };
+    next.members.sort_by_key(|member| member.ordinal);
+    obstacle
+}
+
+/// Adds members under ordinals that no volume occupies: the data of a former member is never taken
+/// for that of a new one.
+pub(crate) fn grow(
+    group: &Group<'_>,
+    next: &mut GroupStatus,
+    mut missing: usize,
+) -> Option<Activity> {
+    let manifest = &group.wanted.manifest;
+    let component = &group.component.declared;
+    let ids = manifest.ids(&component.name);
+    let last = ids.max.saturating_sub(ids.min);
+    // Where members come one after the other, a newcomer is the highest: it may be heard by lower
+    // ones only.
+    let first = match manifest.membership.start {
+        StartOrder::Serial => next
+            .members
+            .iter()
+            .map(|member| member.ordinal + 1)
+            .max()
+            .unwrap_or(0),
+        StartOrder::Parallel => 0,
+    };
+    for ordinal in first..=last {
+        if missing == 0 {
+            return None;
+        }
+        let database = &group.wanted.cluster_name;
+        let name = names::member(database, manifest, &component.name, next.shard, ordinal);
+        let has_volume = || {
+            let claims = names::claims(manifest, &name);
+            claims
+                .values()
+                .any(|claim| group.snapshot.objects.claim(claim).is_some())
+        };
+        let is_taken = next.members.iter().any(|member| member.ordinal == ordinal)
+            || staging::reserves(group.snapshot, &name)
+            || (!component.stateless && has_volume());
+        if !is_taken {
+            next.members.push(MemberRecord {
+                name,
+                ordinal,
+                ..MemberRecord::default()
+            });
+            missing -= 1;
+        }
+    }
+    (missing > 0).then(|| {
+        stuck(
+            Reason::NoFreeOrdinal,
+            format!(
+                "{} of {} cannot be added: every number from {first} to {last} is a member's or that \
+                 of a volume left behind. Delete the claims that are not needed",
+                counted(missing, "member", "members"),
+                component.name
+            ),
+        )
+    })
+}

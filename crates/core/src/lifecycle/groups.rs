@@ -1,0 +1,64 @@
+//! The groups of a Database, from its records and what is wanted.
+
+use backlot_api::database::GroupStatus;
+
+use crate::lifecycle::{adoption, volumes};
+use crate::model::snapshot::Snapshot;
+use crate::planning::cluster::Group;
+use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::revision;
+
+/// Every group that has members or is to have some, with its next record.
+pub(crate) fn groups<'a>(
+    snapshot: &'a Snapshot,
+    wanted: &'a Wanted,
+) -> (Vec<Group<'a>>, Vec<GroupStatus>) {
+    let components = wanted.components.iter();
+    let all: Vec<_> = components
+        .map(|component| {
+            (
+                component,
+                adoption::stored_group(snapshot, wanted, component, 0),
+            )
+        })
+        .collect();
+    let is_there = |(component, record): &&(&WantedComponent, GroupStatus)| {
+        component.members > 0 || !record.members.is_empty()
+    };
+    let mut next = vec![];
+    let groups = all.iter().filter(is_there).map(|(component, record)| {
+        let engine_cluster = wanted.manifest.top(&record.component);
+        let is_peer = |other: &&GroupStatus| {
+            other.component != record.component
+                && wanted.manifest.top(&other.component) == engine_cluster
+        };
+        let mut changed = record.clone();
+        let volume_bytes = volumes::size_for_new_pods(snapshot, wanted, record);
+        let revision = revision::want(
+            &snapshot.objects,
+            wanted,
+            component,
+            volume_bytes,
+            &mut changed,
+        );
+        changed.shrinks_volumes |= component.shrinks_volumes;
+        let revisions = changed.revisions.clone();
+        next.push(changed);
+        Group {
+            snapshot,
+            wanted,
+            component,
+            record: record.clone(),
+            revision,
+            revisions,
+            peers: all
+                .iter()
+                .map(|(_, record)| record)
+                .filter(is_peer)
+                .cloned()
+                .collect(),
+        }
+    });
+    let groups = groups.collect();
+    (groups, next)
+}

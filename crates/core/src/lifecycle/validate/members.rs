@@ -1,0 +1,162 @@
+//! Rules of names, components, numbers of members, and what a write survives.
+
+use backlot_api::Reason;
+use backlot_standard::manifest::{DurabilityLevel, Elections};
+use backlot_standard::verb::Verb;
+use kube::ResourceExt;
+
+use super::bootstrap_member;
+use super::draft::{Draft, Part};
+use crate::model::names;
+use crate::model::reason::{Refusal, refuse};
+
+pub(super) fn name_fits(draft: &Draft<'_>) -> Vec<Refusal> {
+    let length = draft.snapshot.database.name_any().len();
+    let is_too_long = length > names::LONGEST_DATABASE_NAME;
+    let refusal = || {
+        refuse(
+            Reason::NameTooLong,
+            format!(
+                "metadata.name: {length} characters; at most 32 are allowed. Create it under a \
+                 shorter name"
+            ),
+        )
+    };
+    is_too_long.then(refusal).into_iter().collect()
+}
+
+pub(super) fn components_are_known(draft: &Draft<'_>) -> Vec<Refusal> {
+    let manifest = &draft.image.manifest;
+    let known: Vec<_> = manifest
+        .components
+        .iter()
+        .map(|known| known.name.as_str())
+        .collect();
+    let components = draft.spec.components.iter().map(|it| &it.name);
+    components
+        .filter(|component| !known.contains(&component.as_str()))
+        .map(|component| {
+            refuse(
+                Reason::ComponentNotFound,
+                format!(
+                    "spec.components[{component}]: {} has no such component; it has {}",
+                    manifest.engine,
+                    known.join(", ")
+                ),
+            )
+        })
+        .collect()
+}
+
+pub(super) fn numbers_are_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
+    let engine = &draft.image.manifest.engine;
+    draft
+        .parts
+        .iter()
+        .filter_map(|part| number_is_allowed(engine, part))
+        .collect()
+}
+
+fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
+    let (count, members, field) = (
+        part.component.members,
+        part.members.value,
+        &part.members.field,
+    );
+    let (min, max) = (count.min, count.max);
+    let message = if members < min || members > max {
+        format!(
+            "{field}: {members} refused: {engine} has {min} to {max} members. Use a number in that \
+             range"
+        )
+    } else if count.odd && members.is_multiple_of(2) && members > 0 {
+        let fewer = members - 1;
+        let more = if members < max {
+            format!(" or {}", members + 1)
+        } else {
+            String::new()
+        };
+        format!(
+            "{field}: {members} refused: {engine} keeps a quorum with odd numbers; {members} \
+             members tolerate no more failures than {fewer}. Use {fewer}{more}"
+        )
+    } else {
+        return None;
+    };
+    Some(refuse(Reason::InvalidMemberCount, message))
+}
+
+/// Refuses a lease for an engine whose leader the agents do not elect.
+pub(super) fn lease_applies(draft: &Draft<'_>) -> Vec<Refusal> {
+    let manifest = &draft.image.manifest;
+    let agents_elect =
+        manifest.elections == Elections::Agent && draft.image.verbs.contains(&Verb::Fence);
+    if agents_elect || draft.spec.failover.lease_seconds.is_none() {
+        return vec![];
+    }
+    let message = format!(
+        "spec.failover.leaseSeconds: {} does not use Backlot's leader election. Remove the field",
+        manifest.engine
+    );
+    vec![refuse(Reason::InvalidLease, message)]
+}
+
+pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
+    let Some(level) = draft.spec.durability else {
+        return vec![];
+    };
+    let manifest = &draft.image.manifest;
+    let mut refusals = vec![];
+    if !manifest.durability.iter().any(|claim| claim.level == level) {
+        let levels = manifest.durability.iter();
+        let known: Vec<_> = levels.map(|claim| format!("{:?}", claim.level)).collect();
+        let known = if known.is_empty() {
+            "none; leave it out".to_owned()
+        } else {
+            known.join(", ")
+        };
+        refusals.push(refuse(
+            Reason::InvalidDurability,
+            format!(
+                "spec.durability: {level:?} refused: {} offers {known}",
+                manifest.engine
+            ),
+        ));
+    }
+    if level == DurabilityLevel::Quorum
+        && let Some(small) = voters_in_twos(draft)
+    {
+        refusals.push(refuse(
+            Reason::InvalidDurability,
+            format!(
+                "spec.durability: Quorum refused with 2 members of {}: the loss of either would \
+                 stop writes. Use 3 members, or Async",
+                small.component.name
+            ),
+        ));
+    }
+    refusals
+}
+
+/// The level that holds: the one asked for, else the type's first. Two voters never need each other
+/// unless the type offers nothing else.
+pub(super) fn durability(draft: &Draft<'_>) -> Option<DurabilityLevel> {
+    let offered = &draft.image.manifest.durability;
+    let of_two = || {
+        voters_in_twos(draft)?;
+        let mut levels = offered.iter().map(|claim| claim.level);
+        levels.find(|level| *level == DurabilityLevel::Async)
+    };
+    let first = || Some(offered.first()?.level);
+    draft.spec.durability.or_else(of_two).or_else(first)
+}
+
+/// A component whose members vote and are two. Members that join do not vote.
+fn voters_in_twos<'a>(draft: &'a Draft<'_>) -> Option<&'a Part<'a>> {
+    let founds = |part: &&Part<'_>| bootstrap_member::founds(draft, &part.component.name);
+    draft
+        .parts
+        .iter()
+        .filter(founds)
+        .find(|part| part.members.value == 2)
+}

@@ -1,0 +1,205 @@
+//! Rules of `spec.placement`, `spec.podMetadata` and `spec.inheritedMetadata`.
+
+use backlot_api::Reason;
+use k8s_openapi::api::core::v1::Toleration;
+
+use super::draft::Draft;
+use crate::model::platform::{Allow, is_managed_key};
+use crate::model::reason::{Refusal, refuse};
+
+/// Taints of the nodes that run Kubernetes itself.
+const CONTROL_PLANE: [&str; 2] = [
+    "node-role.kubernetes.io/control-plane",
+    "node-role.kubernetes.io/master",
+];
+
+/// Whether Kubernetes takes a text as the value of a label, or as the last part of its name.
+fn is_label(text: &str) -> bool {
+    let is_inner = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let has_good_ends = || {
+        let ends = text.chars().next().into_iter().chain(text.chars().last());
+        ends.into_iter().all(|c| c.is_ascii_alphanumeric())
+    };
+    text.len() <= 63 && text.chars().all(is_inner) && has_good_ends()
+}
+
+fn is_label_name(text: &str) -> bool {
+    let (prefix, name) = text.split_once('/').unwrap_or(("x", text));
+    let is_domain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
+    prefix.len() <= 253
+        && !name.is_empty()
+        && is_label(name)
+        && !prefix.is_empty()
+        && prefix.chars().all(is_domain)
+}
+
+/// The API server would refuse the pods, when the old ones are gone.
+pub(super) fn is_made_of_labels(draft: &Draft<'_>) -> Vec<Refusal> {
+    let placement = &draft.spec.placement;
+    let selectors = placement.node_selector.iter();
+    let selectors = selectors.map(|(name, value)| ("nodeSelector".to_owned(), &**name, &**value));
+    let tolerations = placement.tolerations.iter().enumerate();
+    let tolerations = tolerations.filter_map(|(index, toleration)| {
+        let value = toleration.value.as_deref().unwrap_or_default();
+        let key = toleration.key.as_deref().filter(|key| !key.is_empty())?;
+        Some((format!("tolerations[{index}]"), key, value))
+    });
+    let bad = selectors
+        .chain(tolerations)
+        .filter(|(_, name, value)| !is_label_name(name) || !is_label(value));
+    let refusal = |(field, name, value): (String, &str, &str)| {
+        refuse(
+            Reason::InvalidPlacement,
+            format!(
+                "spec.placement.{field}: `{name}: {value}` refused: no node can have such a label or \
+                 taint. They are made of letters, digits, -, _ and ."
+            ),
+        )
+    };
+    bad.map(refusal).collect()
+}
+
+/// Who may make a Database is not therefore let onto the nodes of Kubernetes itself.
+pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
+    if draft.snapshot.operator.control_plane {
+        return vec![];
+    }
+    let tolerations = draft.spec.placement.tolerations.iter().enumerate();
+    let refusal = |(index, toleration): (usize, &Toleration)| {
+        let key = toleration.key.as_deref().unwrap_or_default();
+        let what = if key.is_empty() {
+            "every taint"
+        } else {
+            CONTROL_PLANE.into_iter().find(|taint| *taint == key)?
+        };
+        Some(refuse(
+            Reason::InvalidPlacement,
+            format!(
+                "spec.placement.tolerations[{index}]: {what} refused: members would run on control-plane \
+                 nodes. Name the taints of the nodes that are meant for databases, or ask an administrator \
+                 to set the chart value controlPlaneNodes"
+            ),
+        ))
+    };
+    tolerations.filter_map(refusal).collect()
+}
+
+/// Domains of labels and annotations by which a pod gets networks, privileges or a sidecar, or is taken for another one.
+const RESERVED: [&str; 11] = [
+    "backlot.dev",
+    "kubernetes.io",
+    "k8s.io",
+    "cncf.io",
+    "projectcalico.org",
+    "cilium.io",
+    "ovn.org",
+    "openshift.io",
+    "amazonaws.com",
+    "istio.io",
+    "linkerd.io",
+];
+/// Of these, what does no harm.
+const HARMLESS: [&str; 3] = [
+    "app.kubernetes.io/part-of",
+    "cluster-autoscaler.kubernetes.io/safe-to-evict",
+    "kubectl.kubernetes.io/default-container",
+];
+
+const INVALID_ENTRY: &str = "names, and values of labels, are made of letters, digits, -, _ and .";
+
+/// Whether Kubernetes, a network plugin, a mesh or a container runtime (`io.*`) acts on this key.
+fn is_reserved(key: &str) -> bool {
+    let domain = format!(".{}", key.split_once('/').unwrap_or_default().0);
+    let has_reserved_domain = RESERVED
+        .iter()
+        .any(|it| domain.ends_with(&format!(".{it}")));
+    key.starts_with("io.") || has_reserved_domain && !HARMLESS.contains(&key)
+}
+
+/// Why a Database may not set a label or annotation with this key.
+fn key_problem(key: &str, is_restricted: bool, allow: &Allow) -> Option<&'static str> {
+    if !is_label_name(key) {
+        Some(INVALID_ENTRY)
+    } else if is_managed_key(key) {
+        Some("Backlot manages this key. Use another one")
+    } else if is_restricted && !allow.has_metadata_key(key) {
+        Some(
+            "this key is restricted. An administrator can add it to the chart value allow.metadataKeys",
+        )
+    } else {
+        None
+    }
+}
+
+fn label_problem(key: &str, value: &str, allow: &Allow) -> Option<&'static str> {
+    key_problem(key, is_reserved(key), allow).or((!is_label(value)).then_some(INVALID_ENTRY))
+}
+
+/// Every annotation is restricted here: third-party controllers expose Services, clone volumes and copy Secrets
+/// because of annotations in domains that no list could cover.
+pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
+    let inherited = &draft.spec.inherited_metadata;
+    let allow = &draft.snapshot.operator.platform.allow;
+    let mut refusals = vec![];
+    let refusal = |field: &str, key: &str, why: &str| {
+        refuse(
+            Reason::InvalidMetadata,
+            format!("spec.inheritedMetadata.{field}: `{key}` refused: {why}"),
+        )
+    };
+    for (key, value) in &inherited.common.labels {
+        let problem = label_problem(key, value, allow);
+        refusals.extend(problem.map(|why| refusal("labels", key, why)));
+    }
+    for (field, annotations) in [
+        ("annotations", &inherited.common.annotations),
+        (
+            "volumeClaimAnnotations",
+            &inherited.volume_claim_annotations,
+        ),
+        ("serviceAnnotations", &inherited.service_annotations),
+    ] {
+        for key in annotations.keys() {
+            let problem = key_problem(key, true, allow);
+            refusals.extend(problem.map(|why| refusal(field, key, why)));
+        }
+    }
+    refusals
+}
+
+/// Who may make a Database may not therefore make any pod.
+pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
+    let placement = &draft.spec.placement;
+    let refusal = |field: &str, what: &str, why: &str| {
+        refuse(
+            Reason::InvalidPlacement,
+            format!("spec.{field}: `{what}` refused: {why}"),
+        )
+    };
+    let allow = &draft.snapshot.operator.platform.allow;
+    let mut refusals = vec![];
+    for (key, value) in &draft.spec.pod_metadata.labels {
+        let problem = label_problem(key, value, allow);
+        refusals.extend(problem.map(|why| refusal("podMetadata.labels", key, why)));
+    }
+    for key in draft.spec.pod_metadata.annotations.keys() {
+        let problem = key_problem(key, is_reserved(key), allow);
+        refusals.extend(problem.map(|why| refusal("podMetadata.annotations", key, why)));
+    }
+    let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
+    refusals
+        .extend(zone.map(|it| refusal("placement.zoneLabel", it, "no node can have such a label")));
+    let priority = placement
+        .priority_class_name
+        .iter()
+        .filter(|it| it.starts_with("system-") && !allow.has_priority_class(it));
+    refusals.extend(priority.map(|it| {
+        refusal(
+            "placement.priorityClassName",
+            it,
+            "it is for Kubernetes itself. Name another PriorityClass, or ask an administrator to add it \
+             to the chart value allow.priorityClasses",
+        )
+    }));
+    refusals
+}

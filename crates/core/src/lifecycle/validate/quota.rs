@@ -1,0 +1,112 @@
+//! What a spec reserves, and whether the quotas of its namespace leave that.
+//!
+//! Invariant: only asking for more is refused. A quota that is lowered takes nothing away and blocks no other edit.
+
+use backlot_api::Reason;
+use backlot_api::database_quota::Footprint;
+use backlot_api::{DatabaseQuota, Scalar};
+use kube::ResourceExt as _;
+
+use super::draft::{Draft, Part};
+use super::sizes;
+use crate::model::quantity::{self, show_bytes};
+use crate::model::reason::{Refusal, refuse};
+
+pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
+    let grown = sizes::growth(draft.spec).map_or(0, |growth| growth.max);
+    let of = |part: &Part<'_>| {
+        let members = u64::from(part.members.value);
+        let volumes = if part.component.stateless {
+            0
+        } else {
+            draft.image.manifest.volumes.len() as u64
+        };
+        let size = part.storage.value.read.unwrap_or(0).max(grown);
+        Footprint {
+            members,
+            memory_bytes: members.saturating_mul(part.memory.value.read.unwrap_or(0)),
+            storage_bytes: size.saturating_mul(members * volumes),
+        }
+    };
+    draft.parts.iter().map(of).sum()
+}
+
+pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
+    let status = draft.snapshot.database.status.as_ref();
+    // A Database from before there were footprints has none in its status.
+    let accepted = || {
+        let spec = status?.accepted_spec.as_ref()?;
+        Some(footprint(&Draft::parse(draft.snapshot, spec, draft.image)))
+    };
+    let judge = |quota: &DatabaseQuota| {
+        let has = status.and_then(|it| it.footprint).or_else(accepted);
+        let class = other_class(draft, quota).filter(|_| has.is_none());
+        class
+            .into_iter()
+            .chain(excesses(draft, quota, has.unwrap_or_default()))
+    };
+    let quotas = draft.snapshot.objects.quotas.iter();
+    quotas
+        .flat_map(|it| judge(it))
+        .map(|why| refuse(Reason::QuotaExceeded, why))
+        .collect()
+}
+
+fn other_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
+    let (class, name) = (&draft.spec.class_name, quota.name_any());
+    let allowed = quota
+        .spec
+        .class_names
+        .as_ref()
+        .filter(|all| !all.contains(class))?;
+    let allowed = if allowed.is_empty() {
+        "none".to_owned()
+    } else {
+        allowed.join(", ")
+    };
+    Some(format!(
+        "spec.className: {class} refused: DatabaseQuota {name} allows {allowed}"
+    ))
+}
+
+fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, has: Footprint) -> Vec<String> {
+    let (wants, others) = (footprint(draft), draft.snapshot.objects.taken_by_others);
+    let excess = |field: &str,
+                  limit: Option<u64>,
+                  amount: fn(Footprint) -> u64,
+                  show: fn(u64) -> String| {
+        let limit =
+            limit.filter(|limit| amount(wants) > amount(has) && amount(wants + others) > *limit)?;
+        let ([wants, limit, others], name) = (
+            [amount(wants), limit, amount(others)].map(show),
+            quota.name_any(),
+        );
+        Some(format!(
+            "{field}: {wants} in all refused: DatabaseQuota {name} allows {limit}, and other Databases have {others}. Ask for less, or for a larger quota"
+        ))
+    };
+    // One that is negative or beyond all numbers allows nothing, rather than everything.
+    let bytes = |limit: &Option<Scalar>| limit.as_ref().map(|it| quantity::bytes(it).unwrap_or(0));
+    let limits = &quota.spec;
+    let all = [
+        excess(
+            "spec.members",
+            limits.members,
+            |it| it.members,
+            |it| it.to_string(),
+        ),
+        excess(
+            "spec.resources.limits.memory",
+            bytes(&limits.memory),
+            |it| it.memory_bytes,
+            show_bytes,
+        ),
+        excess(
+            "spec.storage",
+            bytes(&limits.storage),
+            |it| it.storage_bytes,
+            show_bytes,
+        ),
+    ];
+    all.into_iter().flatten().collect()
+}

@@ -1,0 +1,67 @@
+//! A Database that is to begin with a backup must be able to.
+
+use backlot_api::Reason;
+use backlot_api::labels;
+use backlot_standard::manifest::Manifest;
+use kube::ResourceExt as _;
+
+use super::bootstrap_member;
+use super::draft::Draft;
+use crate::model::names;
+use crate::model::reason::{Refusal, refuse};
+use crate::model::snapshot::annotation;
+use crate::records::{origin, staging};
+
+pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
+    let (Some(from), database) = (&draft.spec.restore_from, &draft.snapshot.database) else {
+        return vec![];
+    };
+    // What it began with is history.
+    let restored = annotation(database, labels::RESTORED_CLUSTER);
+    if origin::in_place(database).is_some() || restored == Some(&draft.identity.cluster_uid) {
+        return vec![];
+    }
+    let (class, backup) = (&draft.spec.class_name, draft.image.manifest.backup.as_ref());
+    let problem = if staging::target(database).is_some()
+        && staging::target_secret(draft.snapshot).is_none()
+    {
+        "this staging Database does not belong to a running in-place restore. Delete it".to_owned()
+    } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
+        format!(
+            "spec.restoreFrom: an earlier Database of this name has left its data. To take that back, leave out the \
+             field; to restore, choose another name, or first delete its claims and Secret {}",
+            names::cluster_secret(&database.name_any())
+        )
+    } else if backup.is_none() {
+        format!("spec.restoreFrom: the image of class {class} restores no backups")
+    } else if from.volume_snapshot_name.is_some() && !draft.image.manifest.has_volume_snapshots() {
+        format!("spec.restoreFrom.volumeSnapshotName: the image of class {class} restores none")
+    } else if !bootstrap_member::founds(draft, draft.image.manifest.bound_component()) {
+        "spec.restoreFrom: only a Database whose data members found it can begin with a backup; leave out the \
+         separate voters in spec.components"
+            .to_owned()
+    } else if from.target_position.is_some()
+        && (from.backup_name.is_none() || from.target_time.is_some())
+    {
+        "spec.restoreFrom.targetPosition: set backupName to a backup that ended before this position, and remove targetTime"
+            .to_owned()
+    } else if from.target_position.is_some() && !restores_positions(&draft.image.manifest) {
+        format!(
+            "spec.restoreFrom.targetPosition: the image of class {class} cannot restore to a log position"
+        )
+    } else if from.mask_statements.is_some() && backup.is_some_and(|backup| backup.masks.is_none())
+    {
+        format!("spec.restoreFrom.maskStatements: the image of class {class} applies no masks")
+    } else {
+        return vec![];
+    };
+    vec![refuse(Reason::RestoreRefused, problem)]
+}
+
+fn restores_positions(manifest: &Manifest) -> bool {
+    manifest
+        .backup
+        .as_ref()
+        .is_some_and(|it| it.spool.is_some())
+        && backlot_standard::covers(&manifest.standard, "0.12")
+}

@@ -1,0 +1,15 @@
+//! The observed state of a Database and the basic types that all other modules use: names,
+//! quantities, schedules and conditions.
+
+pub mod names;
+pub mod platform;
+pub mod pods;
+pub mod quantity;
+pub mod snapshot;
+
+pub(crate) mod calendar;
+pub(crate) mod conditions;
+pub(crate) mod gates;
+pub(crate) mod operation_status;
+pub(crate) mod reason;
+pub(crate) mod rotation;

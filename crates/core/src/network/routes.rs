@@ -1,0 +1,384 @@
+//! Routes to a leader: endpoint slices written by every operator replica, guarded by lineage and
+//! epoch, only ever upwards.
+
+use backlot_api::database::GroupStatus;
+use backlot_api::labels::{LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH};
+use backlot_standard::manifest::Elections;
+use backlot_standard::request::MemberState;
+use backlot_standard::result::Role;
+use backlot_standard::status::{EnginePhase, MemberStatus};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+
+use crate::model::snapshot::{Observed, Snapshot, annotation, label, named};
+use crate::model::{names, pods};
+use crate::planning::build::{self, Endpoint, Kind};
+use crate::planning::cluster;
+use crate::planning::desired::Wanted;
+use crate::planning::plan::{Target, Write};
+use crate::records::origin;
+
+/// Writes that bring the slices to what members report. Absence of a report changes nothing: a leader
+/// that is not heard of keeps its route until another one of a newer epoch reports, or until it says
+/// itself that it does not lead. But an address whose pod is gone may be a stranger's by now, and goes
+/// at once.
+pub fn routes(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
+    if !build::has_leader(wanted) {
+        return vec![];
+    }
+    let live = |name: &str| named(&snapshot.objects.slices, name);
+    let writable = names::service(&wanted.name);
+    let read_only = names::read_only_service(&wanted.name);
+    let (to_leader, route) = match leader(snapshot, wanted) {
+        Some(status) => {
+            let own = endpoint(snapshot, &status.member, status);
+            (
+                own.into_iter().collect(),
+                next_route(snapshot, live(&writable), term(snapshot, status)),
+            )
+        }
+        None => (
+            remaining(snapshot, live(&writable)),
+            present_route(live(&writable)),
+        ),
+    };
+    let strange = strange_slices(snapshot, [&writable, &read_only]);
+    let followers = followers(snapshot, live(&read_only));
+    let is_deleted = snapshot.database.metadata.deletion_timestamp.is_some();
+    let mut routes = [(writable, to_leader), (read_only, followers)];
+    if origin::is_closed(&snapshot.database, &wanted.manifest) {
+        routes = routes.map(|(service, _)| (service, vec![]));
+    }
+    let writes = routes
+        .iter()
+        // A Database on its way out keeps its routes true, and gets no new ones.
+        .filter(|(service, _)| !is_deleted || live(service).is_some())
+        .flat_map(|(service, endpoints)| {
+            write(snapshot, wanted, service, &route, endpoints, live(service))
+        });
+    writes.chain(strange).collect()
+}
+
+/// Whether [`routes`] withdraws a member that still has its address, and has no new leader to publish.
+///
+/// That is the first sign of a leader change. kube-proxy applies at most one change per `minSyncPeriod`
+/// (1 s by default), so publishing it at once would delay the route to the next leader.
+pub fn can_wait_for_leader(snapshot: &Snapshot, wanted: &Wanted) -> bool {
+    let [writable, read_only] = [names::service, names::read_only_service]
+        .map(|name| named(&snapshot.objects.slices, &name(&wanted.name)));
+    let has_stale_address = [writable, read_only]
+        .into_iter()
+        .flatten()
+        .any(|slice| present(snapshot, Some(slice)).len() < slice.endpoints.len());
+    let contains =
+        |endpoints: &[Endpoint], member: &str| endpoints.iter().any(|it| it.member == member);
+    let has_new_leader = leader(snapshot, wanted)
+        .is_some_and(|leader| !contains(&present(snapshot, writable), &leader.member));
+    if has_stale_address
+        || has_new_leader
+        || origin::is_closed(&snapshot.database, &wanted.manifest)
+    {
+        return false;
+    }
+    let withdraws = |live, next: Vec<Endpoint>| {
+        present(snapshot, live)
+            .iter()
+            .any(|it| !contains(&next, &it.member))
+    };
+    withdraws(writable, remaining(snapshot, writable))
+        || withdraws(read_only, followers(snapshot, read_only))
+}
+
+/// Slices that Kubernetes made for these Services while somebody had given them a selector. Nobody else
+/// removes them, and they lead to members that take no writes, or are gone.
+fn strange_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
+    let slices = snapshot.objects.slices.iter().filter(|slice| {
+        let service = label(*slice, "kubernetes.io/service-name");
+        let maker = label(*slice, "endpointslice.kubernetes.io/managed-by");
+        service.is_some_and(|service| services.contains(&service))
+            && maker == Some("endpointslice-controller.k8s.io")
+    });
+    let delete = slices.map(|slice| Write::Delete {
+        target: Target::of(Kind::Slice, slice),
+        why: "it was made for a selector that the Service must not have",
+    });
+    delete.collect()
+}
+
+fn present_route(live: Option<&EndpointSlice>) -> String {
+    let route = live.and_then(|slice| annotation(slice, ROUTE_EPOCH));
+    route.unwrap_or("0.0").to_owned()
+}
+
+/// Lineage and term of a route.
+fn numbers(route: &str) -> (u64, u64) {
+    let (lineage, term) = route.split_once('.').unwrap_or_default();
+    (lineage.parse().unwrap_or(0), term.parse().unwrap_or(0))
+}
+
+/// Lineage and term of the route to a leader of this term. After volumes went back in time, terms are
+/// lower than the one that the route holds, and a new lineage begins. Not so while anybody that the
+/// route led to is there, or may know of a newer term.
+fn next_route(snapshot: &Snapshot, live: Option<&EndpointSlice>, term: u64) -> String {
+    let (lineage, newest) = numbers(&present_route(live));
+    let agents = || snapshot.agents.values();
+    let mut terms = agents().filter_map(|agent| agent.known()?.role.as_ref()?.term);
+    let went_back = term < newest
+        && terms.all(|known| known < newest)
+        && agents().all(|agent| !matches!(agent, Observed::Unknown(_)))
+        && present(snapshot, live).is_empty();
+    format!("{}.{term}", lineage + u64::from(went_back))
+}
+
+fn endpoint(snapshot: &Snapshot, name: &str, status: &MemberStatus) -> Option<Endpoint> {
+    let address = &status.address;
+    has_address(snapshot, name, address).then(|| Endpoint {
+        member: name.to_owned(),
+        address: address.clone(),
+    })
+}
+
+/// Endpoints of a slice whose pods still have their addresses.
+fn present(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+    let endpoints = live.into_iter().flat_map(|slice| &slice.endpoints);
+    let known = endpoints.filter_map(|endpoint| {
+        Some(Endpoint {
+            member: endpoint.target_ref.as_ref()?.name.clone()?,
+            address: endpoint.addresses.first()?.clone(),
+        })
+    });
+    known
+        .filter(|endpoint| has_address(snapshot, &endpoint.member, &endpoint.address))
+        .collect()
+}
+
+/// What stays of the write route while nobody says that it leads.
+fn remaining(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+    let mut endpoints = present(snapshot, live);
+    endpoints.retain(|endpoint| {
+        let status = snapshot
+            .agents
+            .get(&endpoint.member)
+            .and_then(Observed::known);
+        let role = status.and_then(|status| status.role.as_ref());
+        role.is_none_or(|role| role.writable)
+    });
+    endpoints
+}
+
+/// Members to read from: followers that are ready; where none is, those that at least run, because
+/// data of a moment ago is better than none while there is no leader.
+fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+    let statuses = snapshot
+        .agents
+        .iter()
+        .filter_map(|(name, status)| Some((name, status.known()?)));
+    let running: Vec<_> = statuses
+        .filter(|(_, status)| is_running_follower(status))
+        .collect();
+    let ready = running
+        .iter()
+        .filter(|(_, status)| cluster::is_ready(status));
+    let ready: Vec<_> = ready
+        .filter_map(|(name, status)| endpoint(snapshot, name, status))
+        .collect();
+    let mut followers = if ready.is_empty() {
+        let all = running.iter();
+        all.filter_map(|(name, status)| endpoint(snapshot, name, status))
+            .collect()
+    } else {
+        ready
+    };
+    followers.extend(silent_followers(snapshot, live));
+    followers.sort();
+    followers
+}
+
+/// The member that takes writes by its own report; of several the one with the newest term. Its word
+/// alone moves no route: it is the leader that was named, or others know its term too.
+pub(crate) fn leader<'a>(snapshot: &'a Snapshot, wanted: &Wanted) -> Option<&'a MemberStatus> {
+    let live = named(&snapshot.objects.slices, &names::service(&wanted.name));
+    let (_, routed) = numbers(&present_route(live));
+    let is_led_to = |member: &str| {
+        let mut endpoints = present(snapshot, live).into_iter();
+        endpoints.any(|endpoint| endpoint.member == member)
+    };
+    let elects = groups(snapshot).any(|group| group.lease_milliseconds.is_some());
+    let is_named = wanted.manifest.elections == Elections::Agent && !elects;
+    let leads = |status: &&MemberStatus| {
+        let role = status.role.as_ref();
+        role.is_some_and(|role| role.role == Role::Leader && role.writable)
+            && if is_named {
+                groups(snapshot)
+                    .any(|group| group.leader.as_deref() == Some(status.member.as_str()))
+            } else {
+                let term = term(snapshot, status);
+                term <= routed || is_known_to_others(snapshot, &status.member, term)
+            }
+    };
+    let reports = snapshot.agents.iter().filter_map(|(name, status)| {
+        let status = status.known()?;
+        (status.member == *name).then_some(status)
+    });
+    reports
+        .filter(|_| !origin::is_loading(&snapshot.database))
+        .filter(leads)
+        .max_by_key(|status| (term(snapshot, status), is_led_to(&status.member)))
+}
+
+fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupStatus> {
+    let status = snapshot.database.status.iter();
+    status.flat_map(|status| &status.groups)
+}
+
+/// Whether another member of the same group has heard of a leader's term. Where none says any, there is
+/// nobody to ask.
+fn is_known_to_others(snapshot: &Snapshot, leader: &str, term: u64) -> bool {
+    let mut all = groups(snapshot);
+    let own = all.find(|group| group.members.iter().any(|member| member.name == leader));
+    let members = own.into_iter().flat_map(|group| &group.members);
+    let others =
+        members.filter(|member| member.name != leader && member.state == MemberState::Joined);
+    let terms: Vec<u64> = others
+        .filter_map(|member| {
+            cluster::member_status(snapshot, member)?
+                .role
+                .as_ref()?
+                .term
+        })
+        .collect();
+    terms.is_empty() || terms.iter().any(|known| *known >= term)
+}
+
+fn has_address(snapshot: &Snapshot, member: &str, address: &str) -> bool {
+    let pod = snapshot.objects.pod(member);
+    pod.is_some_and(|pod| pods::addresses(pod).any(|it| it == address))
+}
+
+/// Followers that are not heard of just now keep their place in the route while the kubelet says that
+/// they are ready.
+fn silent_followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+    let is_ready = |name: &str| snapshot.objects.pod(name).is_some_and(pods::is_ready);
+    let is_silent = |name: &str| matches!(snapshot.agents.get(name), Some(Observed::Unknown(_)));
+    let mut endpoints = present(snapshot, live);
+    endpoints.retain(|it| is_silent(&it.member) && is_ready(&it.member));
+    endpoints
+}
+
+fn term(snapshot: &Snapshot, status: &MemberStatus) -> u64 {
+    let decided = || {
+        groups(snapshot)
+            .filter(|group| group.leader.as_deref() == Some(&status.member))
+            .map(|group| group.epoch)
+            .max()
+    };
+    status
+        .role
+        .as_ref()
+        .and_then(|role| role.term)
+        .or_else(decided)
+        .unwrap_or(0)
+}
+
+/// The leader of a mirror is one, too.
+fn is_running_follower(status: &MemberStatus) -> bool {
+    let is_mirror = status
+        .link
+        .as_ref()
+        .is_some_and(|it| !it.link.role.takes_writes());
+    status.engine.phase == EnginePhase::Running
+        && status
+            .role
+            .as_ref()
+            .is_some_and(|role| role.role == Role::Follower || is_mirror && !role.writable)
+}
+
+fn family_of(address: &str) -> &'static str {
+    if address.contains(':') {
+        "IPv6"
+    } else {
+        "IPv4"
+    }
+}
+
+/// The same members with their addresses of one family. Members without one are omitted.
+fn in_family(snapshot: &Snapshot, endpoints: &[Endpoint], family: &str) -> Vec<Endpoint> {
+    let translate = |endpoint: &Endpoint| {
+        let pod = snapshot.objects.pod(&endpoint.member)?;
+        let address = pods::addresses(pod).find(|it| family_of(it) == family)?;
+        Some(Endpoint {
+            member: endpoint.member.clone(),
+            address: address.to_owned(),
+        })
+    };
+    endpoints.iter().filter_map(translate).collect()
+}
+
+fn cluster_ip<'a>(snapshot: &'a Snapshot, service: &str) -> Option<&'a str> {
+    let spec = named(&snapshot.objects.services, service)?.spec.as_ref()?;
+    spec.cluster_ip.as_deref().filter(|it| *it != "None")
+}
+
+/// The address family of a slice: that of its Service if possible, because kube-proxy uses no other.
+/// An empty slice retains its family. Returns `None` if there is neither a slice nor an endpoint.
+fn slice_family<'a>(
+    snapshot: &Snapshot,
+    service: &str,
+    endpoints: &[Endpoint],
+    live: Option<&'a EndpointSlice>,
+) -> Option<&'a str> {
+    let current = live.map(|slice| slice.address_type.as_str());
+    let candidates = [
+        cluster_ip(snapshot, service).map(family_of),
+        current,
+        endpoints.first().map(|it| family_of(&it.address)),
+    ];
+    candidates
+        .into_iter()
+        .flatten()
+        .find(|family| !in_family(snapshot, endpoints, family).is_empty())
+        .or(current)
+}
+
+fn write(
+    snapshot: &Snapshot,
+    wanted: &Wanted,
+    service: &str,
+    route: &str,
+    endpoints: &[Endpoint],
+    live: Option<&EndpointSlice>,
+) -> Vec<Write> {
+    let Some(family) = slice_family(snapshot, service, endpoints, live) else {
+        // The slice is created with its first endpoint.
+        return vec![];
+    };
+    let endpoints = in_family(snapshot, endpoints, family);
+    let mut object = build::slice(wanted, service, route, family, &endpoints);
+    // Engines with their own elections keep serving clients on a former leader.
+    if wanted.manifest.elections == Elections::Agent
+        && let Some(address) = cluster_ip(snapshot, service)
+    {
+        let key = if service == names::service(&wanted.name) {
+            LEADER_SERVICE_IP
+        } else {
+            READ_SERVICE_IP
+        };
+        object.body["metadata"]["annotations"][key] = address.into();
+    }
+    let Some(live) = live else {
+        return vec![Write::Create(object)];
+    };
+    let value = serde_json::json!(live);
+    let is_current =
+        build::covers(&value, &object.body) || (endpoints.is_empty() && live.endpoints.is_empty());
+    if is_current || numbers(route) < numbers(&present_route(Some(live))) {
+        return vec![];
+    }
+    if live.address_type == family {
+        return vec![Write::Apply(object.at(&value))];
+    }
+    let delete = Write::Delete {
+        target: Target::of(Kind::Slice, live),
+        why: "its address family is immutable and must change",
+    };
+    vec![delete, Write::Create(object)]
+}

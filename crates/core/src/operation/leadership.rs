@@ -1,0 +1,323 @@
+//! Switchover, and going on after a majority is lost.
+//!
+//! Invariant: who led is written to the Operation before anybody is asked to hand over.
+
+use std::cmp::Reverse;
+
+use backlot_api::Reason;
+use backlot_api::database::MemberRecord;
+use backlot_api::operation::{RecoverQuorum, Switchover};
+use backlot_standard::block_reason::BlockReason;
+use backlot_standard::request::{CallReason, MemberState};
+use backlot_standard::verb::Verb;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{Map, json};
+
+use super::{Request, Step};
+use crate::lifecycle::change::prove_loss;
+use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::planning::cluster::Group;
+use crate::planning::plan::Plan;
+
+/// How long a forced recovery waits for a running majority to elect a leader, in addition to one lease.
+const ELECTION_SECONDS: u64 = 60;
+
+pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
+    let Some(leader) = group.acting_leader() else {
+        return Waits(Reason::NoWritableLeader, "nobody leads now".to_owned());
+    };
+    if group.record.lease_milliseconds.is_none() {
+        let why = "this Database's leader cannot be chosen: its engine decides, or it was made without elections";
+        return Refused(Reason::Unsupported, why.to_owned());
+    }
+    if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {
+        // Who was to lead may have died meanwhile; without a wish another one is as good.
+        let is_done = leader == *to || (switchover.to.is_none() && leader != *from);
+        if is_done {
+            return Complete(format!("{leader} leads, after {from}"));
+        }
+        if leader != *from || step.status.epoch != Some(group.record.epoch) {
+            let why = format!(
+                "{leader} was elected instead of {to}, which lacked data or did not answer"
+            );
+            return Refused(Reason::DifferentLeaderElected, why);
+        }
+        let message = format!("{leader} hands over to {to}");
+        step.requests.push(Request {
+            id: None,
+            member: leader,
+            verb: Verb::Switchover,
+            subject: Some(to.clone()),
+            reason: CallReason::Restart,
+            params: Map::new(),
+        });
+        return Waits(Reason::SwitchingOver, message);
+    }
+    if switchover.to.as_ref() == Some(&leader) {
+        return Complete(format!("{leader} led already"));
+    }
+    if group.is_changing() {
+        return Waits(
+            Reason::MembersChanging,
+            "members change; they go first".to_owned(),
+        );
+    }
+    match successor(group, &leader, switchover.to.as_deref()) {
+        Ok(to) => {
+            let message = format!("{leader} is to hand over to {to}");
+            (step.status.previous_leader, step.status.target_leader) = (Some(leader), Some(to));
+            step.status.epoch = Some(group.record.epoch);
+            Waits(Reason::SwitchingOver, message)
+        }
+        Err(course) => course,
+    }
+}
+
+/// Who is to lead: whom somebody wants, else the follower with the most data.
+fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<String, Course> {
+    let members = group.record.members.iter();
+    let mut candidates: Vec<&MemberRecord> = members
+        .filter(|member| member.name != leader && member.state == MemberState::Joined)
+        .filter(|member| wanted.is_none_or(|wanted| member.name == wanted))
+        .collect();
+    if candidates.is_empty() {
+        let message = match wanted {
+            Some(wanted) => format!("spec.switchover.to: {wanted} is no member that could lead"),
+            None => format!("{leader} is the only member; nobody else could lead"),
+        };
+        return Err(Refused(Reason::MemberNotFound, message));
+    }
+    candidates.retain(|member| group.is_healthy(&member.name));
+    let offset = |member: &MemberRecord| {
+        let role = group.status(&member.name)?.role.as_ref()?;
+        Some(role.position.as_ref()?.offset)
+    };
+    let best = candidates
+        .into_iter()
+        .max_by_key(|member| (offset(member), Reverse(member.ordinal)));
+    best.map(|member| member.name.clone()).ok_or_else(|| {
+        let who = wanted.unwrap_or("a follower");
+        Waits(
+            Reason::MembersNotReady,
+            format!("{who} must be healthy first"),
+        )
+    })
+}
+
+pub(super) fn recover_quorum(
+    group: &Group<'_>,
+    recovery: &RecoverQuorum,
+    step: &mut Step,
+) -> Course {
+    if group.record.lease_milliseconds.is_none() {
+        let why = "this Database's engine keeps its own quorum, or it was made without elections";
+        return Refused(Reason::Unsupported, why.to_owned());
+    }
+    if let Some(member) = &recovery.member {
+        return force_leader(group, member, recovery, step);
+    }
+    if has_majority(group) {
+        return match (group.acting_leader(), step.status.surviving_members.first()) {
+            (None, _) => Waits(
+                Reason::Electing,
+                "a majority is left, which elects a leader by itself".to_owned(),
+            ),
+            (Some(leader), Some(_)) => {
+                Complete(format!("{leader} leads; lost members are replaced now"))
+            }
+            (Some(leader), None) => Refused(
+                Reason::RecoveryNotNeeded,
+                format!("{leader} leads: no majority is lost"),
+            ),
+        };
+    }
+    let left = match who_is_left(group, step) {
+        Ok(left) => left,
+        Err(course) => return course,
+    };
+    let who = left.join(", ");
+    if !step.status.surviving_members.is_empty() {
+        let ask = |member: &&str| Request {
+            id: None,
+            member: (*member).to_owned(),
+            verb: Verb::Recover,
+            subject: None,
+            reason: CallReason::Restart,
+            params: Map::from_iter([("voters".to_owned(), json!(left))]),
+        };
+        step.requests = left.iter().map(ask).collect();
+    }
+    step.status.surviving_members = left.iter().map(|it| (*it).to_owned()).collect();
+    Waits(
+        Reason::Recovering,
+        format!("{who} will elect a leader without the others"),
+    )
+}
+
+/// Makes `member` the leader without an election. Refused while any member accepts writes.
+fn force_leader(
+    group: &Group<'_>,
+    member: &str,
+    recovery: &RecoverQuorum,
+    step: &mut Step,
+) -> Course {
+    if recovery.cluster_uid.as_ref() != Some(&group.wanted.cluster_uid) {
+        let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the DatabaseOperation is meant for this Database";
+        return Refused(Reason::ClusterUidMismatch, why.to_owned());
+    }
+    let members = &group.record.members;
+    if !members
+        .iter()
+        .any(|it| it.name == member && it.state == MemberState::Joined)
+    {
+        let why = format!(
+            "spec.recoverQuorum.member: {member} is not a joined member. Choose one from status.groups"
+        );
+        return Refused(Reason::MemberNotFound, why);
+    }
+    match group.acting_leader() {
+        Some(leader) if leader == member && step.status.target_leader.is_some() => {
+            return Complete(format!(
+                "{member} is the leader; the other members copy its data"
+            ));
+        }
+        Some(leader) => {
+            let why = format!("{leader} is the leader. Use a switchover to choose another one");
+            return Refused(Reason::RecoveryNotNeeded, why);
+        }
+        None => {}
+    }
+    if !group.is_running(member) {
+        let why = format!(
+            "the engine of {member} is not running. Check its log, or choose another member"
+        );
+        return Waits(Reason::MembersNotReady, why);
+    }
+    // The term is recorded first. The agent uses it to recognize a repeated request.
+    if let Some(term) = step.status.epoch {
+        step.requests.push(Request {
+            id: None,
+            member: member.to_owned(),
+            verb: Verb::Recover,
+            subject: None,
+            reason: CallReason::Restart,
+            params: Map::from_iter([("forceAfterTerm".to_owned(), json!(term))]),
+        });
+    } else {
+        match term_to_replace(group, recovery, step) {
+            Ok(term) => step.status.epoch = Some(term),
+            Err(course) => return course,
+        }
+        step.status.target_leader = Some(member.to_owned());
+    }
+    Waits(
+        Reason::Recovering,
+        format!("{member} is becoming the leader without an election"),
+    )
+}
+
+/// The newest term, if this is the outage that the Operation names and a regular election has had its chance.
+fn term_to_replace(
+    group: &Group<'_>,
+    recovery: &RecoverQuorum,
+    step: &mut Step,
+) -> Result<u64, Course> {
+    let members = group.record.members.iter();
+    let term = members
+        .filter_map(|it| Some(group.status(&it.name)?.election.as_ref()?.term))
+        .fold(group.record.epoch, u64::max);
+    let now = group.snapshot.now;
+    let limit = ELECTION_SECONDS + group.record.lease_milliseconds.unwrap_or_default() / 1000;
+    let since = step.status.election_start_time.as_ref();
+    let waited = since.map(|since| now.duration_since(since.0).as_secs().unsigned_abs());
+    // Failed promotions raise the term during the wait. A successful one ends the Operation.
+    let is_same_wait = waited.is_some_and(|seconds| seconds < 2 * limit);
+    if recovery.epoch != Some(term) && !is_same_wait {
+        let why = format!(
+            "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new DatabaseOperation"
+        );
+        return Err(Refused(Reason::StaleEpoch, why));
+    }
+    if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
+        step.status.election_start_time.get_or_insert(Time(now));
+        let why = format!(
+            "a majority is running, and has {limit} seconds to elect a leader without data loss"
+        );
+        return Err(Waits(Reason::Electing, why));
+    }
+    Ok(term)
+}
+
+fn can_vote(group: &Group<'_>, member: &str) -> bool {
+    let blocked = group.status(member).and_then(|it| it.blocked.as_ref());
+    group.is_running(member)
+        && blocked.is_none_or(|it| {
+            !matches!(
+                it.reason.parse(),
+                Ok(BlockReason::ElectionStateLost | BlockReason::HistoryReplaced)
+            )
+        })
+}
+
+/// Whether enough voters are running to elect a leader.
+fn has_majority(group: &Group<'_>) -> bool {
+    let voters = voters(group);
+    voters.iter().filter(|voter| can_vote(group, voter)).count() * 2 > voters.len()
+}
+
+/// Members that have data and can vote; `Err` until every other one is known to be lost.
+fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>, Course> {
+    let voters = voters(group);
+    let mut plan = Plan::default();
+    let (mut left, mut silent) = (vec![], None);
+    for member in &group.record.members {
+        let name = member.name.as_str();
+        if member.state != MemberState::Joined && !voters.contains(&name) {
+            // It never had all data, and never voted.
+            continue;
+        }
+        match prove_loss(group, member, &mut plan) {
+            Ok(true) => {}
+            Ok(false) if can_vote(group, name) => left.push(name),
+            // Its votes are lost or its history is replaced, so it cannot lead.
+            Ok(false) if group.is_running(name) => {}
+            Ok(false) | Err(_) => silent = silent.or(Some(name)),
+        }
+    }
+    step.questions = plan.questions;
+    let Some(silent) = silent else {
+        let nobody = || {
+            Waits(
+                Reason::NoMemberHasData,
+                "no reachable member can vote. See spec.recoverQuorum.member".to_owned(),
+            )
+        };
+        return if left.is_empty() {
+            Err(nobody())
+        } else {
+            Ok(left)
+        };
+    };
+    let why = if group.status(silent).is_some() {
+        format!(
+            "{silent} is there, and its engine does not run: see the Database's conditions. Repair it; or, to \
+             give up what only it has, delete its claim and its pod. To continue from the data of one member, \
+             create a DatabaseOperation with spec.recoverQuorum.member"
+        )
+    } else {
+        format!(
+            "{silent} is silent: it may run on and take writes, or have some that nobody else has. Bring it \
+             back. Only if its machine is off for good: delete its Node object, and wait some minutes"
+        )
+    };
+    Err(Waits(Reason::LossNotProven, why))
+}
+
+/// Who voted in the newest election that anybody heard of.
+fn voters<'a>(group: &'a Group<'_>) -> Vec<&'a str> {
+    let members = group.record.members.iter();
+    let heard = members.filter_map(|member| group.status(&member.name)?.election.as_ref());
+    let newest = heard.max_by_key(|election| election.term);
+    let voters = newest.into_iter().flat_map(|election| &election.voters);
+    voters.map(String::as_str).collect()
+}

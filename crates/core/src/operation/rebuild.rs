@@ -1,0 +1,82 @@
+//! The rebuild of a member: an order in its group's record, which `change::moving` carries out.
+
+use backlot_api::Reason;
+use backlot_api::database::{Change, ChangeKind, DatabaseStatus, MemberRecord};
+use backlot_standard::request::MemberState;
+
+use crate::lifecycle::change::why_nobody_moves;
+use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::planning::cluster::{Group, stays};
+
+/// Writes the order with this id.
+pub(super) fn order(
+    groups: &[Group<'_>],
+    name: &str,
+    id: &str,
+    order: &mut DatabaseStatus,
+) -> Course {
+    let has = |members: &[MemberRecord]| members.iter().any(|it| it.name == name && stays(it));
+    let group = groups.iter().find(|group| has(&group.record.members));
+    let record = order.groups.iter_mut().find(|record| has(&record.members));
+    let Some((group, record)) = group.zip(record).filter(|(_, record)| record.bootstrapped) else {
+        return Refused(
+            Reason::MemberNotFound,
+            format!("spec.rebuild.member: {name} is no member of a founded cluster"),
+        );
+    };
+    if !group.is_healthy(name) && record.members.len() == 1 {
+        return Refused(
+            Reason::Unsupported,
+            format!("{name} is not well, and nobody else has its data. Restore a backup"),
+        );
+    }
+    if let Some(why) = why_nobody_moves(group).filter(|_| group.is_healthy(name)) {
+        return Refused(Reason::Unsupported, why);
+    }
+    record.changes.retain(|it| {
+        it.member != name || !matches!(it.kind, ChangeKind::Move | ChangeKind::Rebuild)
+    });
+    record.changes.push(Change {
+        operation: Some(id.to_owned()),
+        ..Change::new(ChangeKind::Rebuild, name)
+    });
+    Waits(
+        Reason::Rebuilding,
+        format!("the rebuild of {name} is ordered"),
+    )
+}
+
+/// How the order stands.
+pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) -> Course {
+    let is_done = |group: &Group<'_>| {
+        let (record, is_well) = (&group.record, |it: &MemberRecord| {
+            it.state == MemberState::Joined && group.is_healthy(&it.name)
+        });
+        let is_open = |it: &Change| {
+            it.operation.as_deref() == Some(id)
+                || matches!(it.kind, ChangeKind::Join | ChangeKind::Rebalance)
+        };
+        record.members.len() >= group.component.members as usize
+            && record.members.iter().all(is_well)
+            && !record.changes.iter().any(is_open)
+    };
+    if groups.iter().all(is_done) {
+        let members = groups.iter().flat_map(|group| &group.record.members);
+        let names: Vec<_> = members.map(|it| &*it.name).collect();
+        return Complete(format!(
+            "{name} was replaced; members are {}",
+            names.join(", ")
+        ));
+    }
+    Waits(Reason::Rebuilding, summary.to_owned())
+}
+
+/// Takes the order back, unless the member is leaving already.
+pub(super) fn withdraw(order: &mut DatabaseStatus, id: &str) {
+    for group in &mut order.groups {
+        let is_staying = |name: &str| group.members.iter().any(|it| it.name == name && stays(it));
+        group
+            .changes
+            .retain(|it| it.operation.as_deref() != Some(id) || !is_staying(&it.member));
+    }
+}

@@ -1,0 +1,212 @@
+//! The binding Secret: everything an application needs to connect, by the Service Binding
+//! specification.
+
+use std::collections::BTreeMap;
+
+use backlot_standard::binding::Binding;
+use backlot_standard::tls::AUTHORITIES;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
+
+use super::{Kind, Object, meta};
+use crate::model::names;
+use crate::model::snapshot::entry;
+use crate::planning::build::secret::password_key;
+use crate::planning::desired::{Wanted, WantedTls};
+use crate::records::keyring::Keyring;
+use crate::records::link_record::LinkRecord;
+
+/// Who connects by a binding.
+pub(crate) struct Login {
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) database: Option<String>,
+}
+
+impl Login {
+    /// The user that the type itself makes, once the cluster's Secret has its password.
+    pub(crate) fn of_type(wanted: &Wanted, secret: &Secret) -> Option<Self> {
+        let binding = &wanted.manifest.binding;
+        let password = match &binding.password_secret {
+            None => None,
+            Some(name) => {
+                Some(String::from_utf8(entry(secret, &password_key(name))?.to_vec()).ok()?)
+            }
+        };
+        let (username, database) = (binding.username.clone(), binding.database.clone());
+        Some(Self {
+            username,
+            password,
+            database,
+        })
+    }
+}
+
+/// What the keys for clients outside begin with.
+const EXTERNAL: &str = "external-";
+
+/// Where a binding leads: hosts with their ports.
+pub struct Addresses {
+    /// That for writes.
+    pub(crate) host: (String, u16),
+    /// Those of members.
+    pub(crate) members: Vec<(String, u16)>,
+}
+
+impl Addresses {
+    /// Those inside Kubernetes.
+    pub fn inside(wanted: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
+        let (name, namespace, port) = (&wanted.name, &wanted.namespace, wanted.bound_port()?.port);
+        let dns = |member: &&str| {
+            (
+                names::dns(member, &wanted.cluster_name, namespace, cluster_domain),
+                port,
+            )
+        };
+        Some(Self {
+            host: (
+                names::service_dns(&names::service(name), namespace, cluster_domain),
+                port,
+            ),
+            members: members.iter().map(dns).collect(),
+        })
+    }
+}
+
+/// The Database's own binding Secret, once the cluster's Secret has all for it; `None` before.
+pub fn binding(
+    wanted: &Wanted,
+    inside: &Addresses,
+    outside: Option<&Addresses>,
+    secret: &Secret,
+) -> Option<Object> {
+    let own = (
+        names::binding_secret(&wanted.name),
+        Login::of_type(wanted, secret)?,
+    );
+    binding_of(wanted, own, (inside, outside), secret)
+}
+
+/// A binding Secret with this name, for this user. What is different for clients outside has keys of its own.
+pub(crate) fn binding_of(
+    wanted: &Wanted,
+    (name, login): (String, Login),
+    (inside, outside): (&Addresses, Option<&Addresses>),
+    secret: &Secret,
+) -> Option<Object> {
+    let mut data = binding_entries(wanted, &login, inside, secret)?;
+    let outside = outside.and_then(|it| binding_entries(wanted, &login, it, secret));
+    for (key, value) in outside.into_iter().flatten() {
+        if key == "port" || data.get(&key) != Some(&value) {
+            data.insert(format!("{EXTERNAL}{key}"), value);
+        }
+    }
+    let mut metadata = meta(wanted);
+    metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
+    let body = json!({
+        "metadata": metadata,
+        "type": format!("servicebinding.io/{}", wanted.manifest.binding.kind),
+        "data": data,
+    });
+    Some(Object::new(Kind::Secret, name, body))
+}
+
+/// A binding as a patch of `live` that also removes what only one with TLS, or for clients outside, has.
+pub(crate) fn without_leftovers(mut binding: Object, wanted: &Wanted, live: &Value) -> Object {
+    let tls = wanted.manifest.tls.iter();
+    let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([AUTHORITIES]));
+    let present = live["data"]
+        .as_object()
+        .into_iter()
+        .flat_map(|it| it.keys().map(String::as_str));
+    if let Some(data) = binding.body["data"].as_object_mut() {
+        for key in of_tls.chain(present.filter(|key| key.starts_with(EXTERNAL))) {
+            data.entry(key).or_insert(Value::Null);
+        }
+    }
+    binding
+}
+
+/// The entries of a binding.
+pub(crate) fn binding_entries(
+    wanted: &Wanted,
+    login: &Login,
+    addresses: &Addresses,
+    secret: &Secret,
+) -> Option<BTreeMap<String, ByteString>> {
+    let is_encrypted = wanted.tls.as_ref().is_some_and(WantedTls::is_bound);
+    let mut binding = wanted.manifest.binding_with(is_encrypted);
+    let guest_of = LinkRecord::of(Some(secret)).and_then(|it| it.guest_of);
+    if let Some((id, (_, link))) = guest_of.zip(wanted.manifest.link()) {
+        let own = link.guest_binding.iter();
+        binding
+            .extra
+            .extend(own.map(|(key, it)| (key.clone(), it.replace("{link}", &id))));
+    }
+    let list = |one: &dyn Fn(&str, u16) -> String| {
+        let all: Vec<_> = addresses
+            .members
+            .iter()
+            .map(|(host, port)| one(host, *port))
+            .collect();
+        Some(all.join(","))
+    };
+    let mut values = vec![
+        ("username", login.username.clone()),
+        ("password", login.password.clone()),
+        ("database", login.database.clone()),
+        ("host", Some(addresses.host.0.clone())),
+        ("port", Some(addresses.host.1.to_string())),
+        ("hosts", list(&|host, port| format!("{host}:{port}"))),
+        ("hostnames", list(&|host, _| host.to_owned())),
+        ("ports", list(&|_, port| port.to_string())),
+    ];
+    if let Some(template) = &binding.member {
+        let members = list(&|host, port| {
+            let own = [
+                ("host", Some(host.to_owned())),
+                ("port", Some(port.to_string())),
+            ];
+            fill(&fill(template, &own), &values)
+        });
+        values.push(("members", members));
+    }
+    let mut entries = entries(&binding, &values);
+    if is_encrypted {
+        let roots = Keyring::of(Some(secret))?.roots();
+        entries.insert(AUTHORITIES.to_owned(), ByteString(roots.into_bytes()));
+    }
+    Some(entries)
+}
+
+/// The Secret's entries: what the manifest declares, and every value that has a well-known name.
+fn entries(binding: &Binding, values: &[(&str, Option<String>)]) -> BTreeMap<String, ByteString> {
+    let mut entries = BTreeMap::from([
+        ("type".to_owned(), binding.kind.clone()),
+        ("provider".to_owned(), "backlot".to_owned()),
+        ("uri".to_owned(), fill(&binding.uri, values)),
+    ]);
+    for (key, template) in &binding.extra {
+        entries.insert(key.clone(), fill(template, values));
+    }
+    for (key, value) in values {
+        if let Some(value) = value
+            && !matches!(*key, "hostnames" | "ports" | "members")
+        {
+            entries.insert((*key).to_owned(), value.clone());
+        }
+    }
+    entries
+        .into_iter()
+        .map(|(key, value)| (key, ByteString(value.into_bytes())))
+        .collect()
+}
+
+fn fill(template: &str, values: &[(&str, Option<String>)]) -> String {
+    values
+        .iter()
+        .fold(template.to_owned(), |text, (key, value)| {
+            text.replace(&format!("{{{key}}}"), value.as_deref().unwrap_or_default())
+        })
+}

@@ -1,0 +1,69 @@
+//! Who may connect to members: applications to the ports for clients, members and the operator to the
+//! rest. Many engines let whoever reaches a peer port rewrite the data.
+
+use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
+use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, METRICS_PORT};
+use backlot_standard::manifest::{Port, PortPurpose};
+use serde_json::{Value, json};
+
+use super::{Kind, Object, meta};
+use crate::model::snapshot::OperatorFacts;
+use crate::planning::desired::Wanted;
+
+/// Value of the label `app.kubernetes.io/name` of the operator's own pods.
+const OPERATOR: &str = "backlot-operator";
+
+/// The network policy of a Database. Networks that know no policies ignore it.
+pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
+    let members = json!({"matchLabels": {CLUSTER_UID: wanted.cluster_uid}});
+    // With a monitor, metrics are read through the agent, which asks for its certificate.
+    let is_open = |port: &&Port| {
+        port.purpose == PortPurpose::Client
+            || port.purpose == PortPurpose::Metrics && operator.monitor.is_none()
+    };
+    let open = wanted.manifest.ports.iter().filter(is_open);
+    let open: Vec<Value> = open
+        .map(|port| json!({"port": port.port, "protocol": port.protocol}))
+        .chain(
+            operator
+                .monitor
+                .iter()
+                .map(|_| json!({"port": METRICS_PORT, "protocol": "TCP"})),
+        )
+        // Agents listen there only for a link, and to its key.
+        .chain(
+            wanted
+                .manifest
+                .link()
+                .map(|_| json!({"port": DOOR_PORT, "protocol": "TCP"})),
+        )
+        .collect();
+    // To Kubernetes an empty list of ports means every port.
+    let to_open = (!open.is_empty()).then(|| json!({"ports": open}));
+    let between_members = json!({"from": [{"podSelector": members}]});
+    let from_operator = json!({
+        "from": [{
+            "namespaceSelector": {
+                "matchLabels": {"kubernetes.io/metadata.name": operator.namespace},
+            },
+            "podSelector": {"matchExpressions": [{"key": NAME, "operator": "In", "values": [OPERATOR, MOVER]}]},
+        }],
+        "ports": [{"port": AGENT_PORT, "protocol": "TCP"}],
+    });
+    let ingress: Vec<Value> = to_open
+        .into_iter()
+        .chain([between_members, from_operator])
+        .collect();
+    Object::new(
+        Kind::Policy,
+        &wanted.name,
+        json!({
+            "metadata": meta(wanted),
+            "spec": {
+                "podSelector": members,
+                "policyTypes": ["Ingress"],
+                "ingress": ingress,
+            },
+        }),
+    )
+}

@@ -1,0 +1,50 @@
+//! Claims of members. They have no owner: what becomes of them is decided by `deletionPolicy`
+//! alone.
+
+use backlot_api::database::MemberRecord;
+use backlot_api::labels::VOLUME;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use serde_json::{Value, json};
+
+use super::{Kind, Object, lasting_meta, member_labels};
+use crate::planning::desired::{Wanted, WantedComponent};
+
+/// The claim for one volume of a member.
+pub fn claim(
+    wanted: &Wanted,
+    component: &WantedComponent,
+    member: &MemberRecord,
+    shard: u32,
+    volume: &str,
+    name: &str,
+) -> Object {
+    let mut labels = member_labels(wanted, &component.declared.name, shard, member.ordinal);
+    labels[VOLUME] = json!(volume);
+    let mut body = json!({
+        "metadata": lasting_meta(&wanted.namespace, &labels),
+        "spec": {
+            "accessModes": [wanted.access_mode],
+            "resources": {"requests": {"storage": component.storage_bytes.to_string()}},
+        },
+    });
+    if let Some(class) = &wanted.storage_class {
+        body["spec"]["storageClassName"] = json!(class);
+    }
+    Object::new(Kind::Claim, name, body)
+}
+
+/// The claim that a retained volume had.
+pub fn claim_for_volume(volume: &PersistentVolume) -> Value {
+    let spec = volume.spec.clone().unwrap_or_default();
+    let claim = spec.claim_ref.unwrap_or_default();
+    let body = json!({
+        "metadata": lasting_meta(&claim.namespace.unwrap_or_default(), &json!(volume.metadata.labels)),
+        "spec": {
+            "volumeName": volume.metadata.name,
+            "storageClassName": spec.storage_class_name.unwrap_or_default(),
+            "accessModes": spec.access_modes,
+            "resources": {"requests": spec.capacity},
+        },
+    });
+    Object::new(Kind::Claim, claim.name.unwrap_or_default(), body).body
+}

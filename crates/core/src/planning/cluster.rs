@@ -1,0 +1,499 @@
+//! The model of a group: what status records of its members, and what their agents and the API
+//! server say of them now. Read-only; everything that decides asks here.
+
+use std::collections::BTreeSet;
+
+use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision};
+use backlot_standard::block_reason::BlockReason;
+use backlot_standard::manifest::Manifest;
+use backlot_standard::operation::{Act, OperationReport, OperationRequest};
+use backlot_standard::request::{CallReason, MemberState};
+use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, Role};
+use backlot_standard::status::{EnginePhase, MemberStatus};
+use backlot_standard::verb::{RunsOn, Verb, VerbRule};
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::model::snapshot::{Observed, Snapshot};
+use crate::model::{names, pods};
+use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::plan::Operation;
+
+/// Time in seconds that a member which nobody hears has to come back after it was taken down.
+const SILENCE_SECONDS: i64 = 60;
+/// Time in seconds that an engine has to catch up after a member came, before it is degraded for
+/// another reason.
+const CATCH_UP_SECONDS: i64 = 60;
+
+/// A group as status records it, with everything that is known of it.
+pub(crate) struct Group<'a> {
+    pub(crate) snapshot: &'a Snapshot,
+    pub(crate) wanted: &'a Wanted,
+    pub(crate) component: &'a WantedComponent,
+    /// The record as status holds it, or as it was found on volumes in the first reconcile.
+    pub(crate) record: GroupStatus,
+    /// Number of the revision that members are to run.
+    pub(crate) revision: u32,
+    /// That revision, and those that members run.
+    pub(crate) revisions: Vec<Revision>,
+    /// Groups of other components that are part of the same engine's cluster.
+    pub(crate) peers: Vec<GroupStatus>,
+}
+
+/// What the image that a member runs can do; during an update members run different ones.
+#[derive(Clone, Copy)]
+pub(crate) struct Image<'a> {
+    pub(crate) manifest: &'a Manifest,
+    verbs: &'a BTreeSet<Verb>,
+}
+
+impl Image<'_> {
+    pub(crate) fn has(&self, verb: Verb) -> bool {
+        self.verbs.contains(&verb)
+    }
+
+    pub(crate) fn rule(&self, verb: Verb) -> VerbRule {
+        self.manifest.rule(verb)
+    }
+}
+
+/// The report of a member's agent, when it is known now and not about another volume than the
+/// member's own.
+pub(crate) fn member_status<'a>(
+    snapshot: &'a Snapshot,
+    member: &MemberRecord,
+) -> Option<&'a MemberStatus> {
+    let status = snapshot.agents.get(&member.name)?.known()?;
+    let is_own = match (&member.incarnation, &status.incarnation) {
+        (Some(recorded), Some(reported)) => recorded == reported,
+        (None, _) | (_, None) => true,
+    };
+    is_own.then_some(status)
+}
+
+/// Whether the engine is up and says that it can serve its role.
+pub(crate) fn is_ready(status: &MemberStatus) -> bool {
+    status.engine.phase == EnginePhase::Running
+        && status.health.as_ref().is_some_and(|health| health.ready)
+}
+
+/// Whether something else than its turn keeps a member's engine from coming up.
+pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &MemberStatus) -> bool {
+    let Some(blocked) = &status.blocked else {
+        return false;
+    };
+    // What follows the engine's start is repeated until the others let it through.
+    let is_starting = || {
+        let limit = i64::from(manifest.startup.max_seconds);
+        let started = status.engine.started_at;
+        status.engine.phase == EnginePhase::Starting
+            && blocked.reason == BlockReason::VerbFailed
+            && started
+                .is_some_and(|started| (0..limit).contains(&(snapshot.now.as_second() - started)))
+    };
+    !blocked.reason.parse().is_ok_and(BlockReason::is_waiting) && !is_starting()
+}
+
+/// The record of a member that has joined and does not serve yet.
+pub(crate) fn comes_up(member: &str) -> Change {
+    Change::new(ChangeKind::Join, member)
+}
+
+/// Whether a recorded change explains that its member does not serve: it was taken down or has just
+/// joined, and comes up in the time that the type may take for it.
+pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Change) -> bool {
+    let agent = snapshot
+        .agents
+        .get(&change.member)
+        .and_then(Observed::known);
+    let pod = snapshot.objects.pod(&change.member);
+    let is_up = |pod: &Pod| pod.metadata.deletion_timestamp.is_none() && pods::has_started(pod);
+    let limit = if agent.is_none() && pod.is_some_and(is_up) {
+        SILENCE_SECONDS
+    } else {
+        i64::from(manifest.startup.max_seconds)
+    };
+    let now = snapshot.now.as_second();
+    let since = change.start_time.as_ref().map(|since| since.0.as_second());
+    matches!(
+        change.kind,
+        ChangeKind::Join | ChangeKind::Restart | ChangeKind::Update
+    ) && since.is_none_or(|since| now <= since + limit)
+        && !agent.is_some_and(|status| is_held_up(snapshot, manifest, status))
+}
+
+/// Whether a member's agent says now that it leads.
+pub(crate) fn says_it_leads(snapshot: &Snapshot, member: &str) -> bool {
+    let status = snapshot.agents.get(member).and_then(Observed::known);
+    let role = status.and_then(|status| status.role.as_ref());
+    role.is_some_and(|role| role.role == Role::Leader)
+}
+
+/// Whether a member is not on its way out.
+pub(crate) fn stays(member: &MemberRecord) -> bool {
+    use MemberState::{Joined, Joining, New};
+    matches!(member.state, New | Joining | Joined)
+}
+
+impl<'a> Group<'a> {
+    /// The group's part in the ids of operations.
+    pub(crate) fn id_part(&self) -> String {
+        format!("{}-{}", self.record.component, self.record.shard)
+    }
+
+    /// Id of the operation that founds the group.
+    pub(crate) fn founding_id(&self) -> String {
+        format!("found/{}/{}", self.id_part(), self.wanted.cluster_uid)
+    }
+
+    /// The group in messages.
+    pub(crate) fn in_words(&self) -> String {
+        if self.wanted.manifest.components.len() == 1 {
+            "the cluster".to_owned()
+        } else {
+            format!("component {}", self.record.component)
+        }
+    }
+
+    /// What all groups of one engine's cluster have in common.
+    pub(crate) fn engine_cluster(&self) -> &str {
+        self.wanted.manifest.top(&self.record.component)
+    }
+
+    /// Every recorded member of the engine's cluster that this group is part of.
+    pub(crate) fn cluster_members(&self) -> impl Iterator<Item = &MemberRecord> {
+        let peers = self.peers.iter().flat_map(|peer| &peer.members);
+        self.record.members.iter().chain(peers)
+    }
+
+    /// The group that founded, when it is another component's.
+    pub(crate) fn founding_group(&self) -> Option<&GroupStatus> {
+        let root = self.wanted.root(&self.record.component);
+        self.peers.iter().find(|peer| peer.component == root)
+    }
+
+    pub(crate) fn member(&self, name: &str) -> Option<&MemberRecord> {
+        self.cluster_members().find(|member| member.name == name)
+    }
+
+    /// What the member's agent says now, about the member's own volume.
+    pub(crate) fn status(&self, member: &str) -> Option<&'a MemberStatus> {
+        match self.member(member) {
+            Some(record) => member_status(self.snapshot, record),
+            None => self.snapshot.agents.get(member)?.known(),
+        }
+    }
+
+    pub(crate) fn is_running(&self, member: &str) -> bool {
+        self.status(member)
+            .is_some_and(|status| status.engine.phase == EnginePhase::Running)
+    }
+
+    pub(crate) fn is_ready(&self, member: &str) -> bool {
+        self.status(member).is_some_and(is_ready)
+    }
+
+    /// Whether a member can be counted on while another one goes down: it is ready, nobody has deleted its pod,
+    /// and the kubelet does not say otherwise. An agent's last word is believed for some seconds after its node died.
+    pub(crate) fn is_healthy(&self, member: &str) -> bool {
+        let pod = self.snapshot.objects.pod(member);
+        let is_going = pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_some());
+        self.is_ready(member) && !is_going && !self.is_refuted_by_kubelet(member)
+    }
+
+    /// Whether any member says that the engine's cluster is degraded.
+    fn is_degraded(&self) -> bool {
+        self.cluster_members().any(|member| {
+            let health = self.status(&member.name).and_then(|it| it.health.as_ref());
+            health.is_some_and(|health| health.cluster == ClusterHealth::Degraded)
+        })
+    }
+
+    /// What is recorded of a member that has just joined, unless it serves already.
+    pub(crate) fn arrival(&self, member: &str) -> Option<Change> {
+        (!self.is_ready(member) || self.is_degraded()).then(|| comes_up(member))
+    }
+
+    /// Whether the engine may still be catching up with a member that a change brought: it calls its
+    /// cluster degraded, and has not had its time for it. Later that is a state of its own.
+    pub(crate) fn is_catching_up(&self, change: &Change) -> bool {
+        let since = change.start_time.as_ref().map(|since| since.0.as_second());
+        let status = self.status(&change.member);
+        let came = since.max(status.and_then(|status| status.engine.started_at));
+        let now = self.snapshot.now.as_second();
+        // A member's clock may be wrong.
+        came.is_some_and(|came| (0..CATCH_UP_SECONDS).contains(&(now - came))) && self.is_degraded()
+    }
+
+    /// Whether others may count on a member's engine: it has joined and runs, or nobody knows.
+    pub(crate) fn may_be_needed(&self, member: &MemberRecord) -> bool {
+        let pod = self.snapshot.objects.pod(&member.name);
+        match self.status(&member.name) {
+            Some(status) => {
+                status.engine.phase == EnginePhase::Running
+                    && matches!(member.state, MemberState::Joined | MemberState::Leaving)
+            }
+            None => pod.is_some_and(pods::has_started),
+        }
+    }
+
+    fn is_refuted_by_kubelet(&self, member: &str) -> bool {
+        let pod = self.snapshot.objects.pod(member);
+        let status = pod.and_then(|pod| pod.status.as_ref());
+        let mut conditions = status
+            .into_iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "False")
+    }
+
+    /// Identity of the volume that a member reports; empty for a stateless one, which has none.
+    pub(crate) fn volume_identity(&self, status: &MemberStatus) -> Option<String> {
+        let none = || self.component.declared.stateless.then(String::new);
+        status.incarnation.clone().or_else(none)
+    }
+
+    /// A claim that the member once had and that is gone now, with its data.
+    pub(crate) fn lost_claim(&self, member: &MemberRecord) -> Option<String> {
+        let component = self
+            .wanted
+            .manifest
+            .component(&self.component_of(&member.name));
+        if component.is_some_and(|component| component.stateless) {
+            return None;
+        }
+        member.incarnation.as_ref()?;
+        names::claims(&self.wanted.manifest, &member.name)
+            .into_values()
+            .find(|claim| self.snapshot.objects.claim(claim).is_none())
+    }
+
+    /// Whether the data that the engine counts on is gone: the member's claim, or the volume that it
+    /// had. What is on another volume is not its own.
+    pub(crate) fn has_lost_volume(&self, member: &MemberRecord) -> bool {
+        let agent = self.snapshot.agents.get(&member.name);
+        let reported = agent
+            .and_then(Observed::known)
+            .and_then(|status| status.incarnation.as_ref());
+        let is_replaced = || {
+            let recorded = member.incarnation.as_ref();
+            recorded.zip(reported).is_some_and(|(own, now)| own != now)
+        };
+        // The engine has let it go, by whoever's hand: it takes nothing back from this volume.
+        let is_retired = || {
+            let status = agent.and_then(Observed::known);
+            status.is_some_and(|status| status.data == Some(DataState::Retired))
+        };
+        self.lost_claim(member).is_some()
+            || is_replaced()
+            || is_retired()
+            || self.has_lost_node(&member.name) == Some(true)
+    }
+
+    /// Volumes of a member that no node takes: one of them may lie on a node that is gone for good.
+    pub(crate) fn homeless_volumes(&self, member: &str) -> Vec<String> {
+        let pod = self.snapshot.objects.pod(member);
+        if pod.and_then(pods::unschedulable).is_none() {
+            return vec![];
+        }
+        let claims = names::claims(&self.wanted.manifest, member).into_values();
+        let claims = claims.filter_map(|claim| self.snapshot.objects.claim(&claim));
+        let volumes = claims.filter_map(|claim| claim.spec.as_ref()?.volume_name.clone());
+        volumes.collect()
+    }
+
+    /// Whether the node is gone for good that has a member's volume; `None`: nobody knows.
+    pub(crate) fn has_lost_node(&self, member: &str) -> Option<bool> {
+        let homes = &self.snapshot.answers.homes;
+        let mut is_known = true;
+        for volume in self.homeless_volumes(member) {
+            match homes.get(&volume) {
+                Some(Observed::Absent) => return Some(true),
+                Some(Observed::Known(())) => {}
+                Some(Observed::Unknown(_)) | None => is_known = false,
+            }
+        }
+        is_known.then_some(false)
+    }
+
+    /// Whether a volume of the member was deleted and lives only as long as its pod does.
+    pub(crate) fn is_volume_deleted(&self, member: &str) -> bool {
+        let claims = names::claims(&self.wanted.manifest, member).into_values();
+        let mut claims = claims.filter_map(|claim| self.snapshot.objects.claim(&claim));
+        claims.any(|claim| claim.metadata.deletion_timestamp.is_some())
+    }
+
+    fn component_of(&self, member: &str) -> String {
+        let has = |group: &&GroupStatus| group.members.iter().any(|known| known.name == member);
+        let peer = self.peers.iter().find(has);
+        peer.unwrap_or(&self.record).component.clone()
+    }
+
+    /// The member that leads: the decided one, else one that says so.
+    pub(crate) fn leader(&self) -> Option<String> {
+        let says_so = || {
+            let mut members = self.cluster_members();
+            members.find(|member| says_it_leads(self.snapshot, &member.name))
+        };
+        let decided = self.record.leader.clone();
+        decided.or_else(|| says_so().map(|member| member.name.clone()))
+    }
+
+    /// The leader, when it says itself that it leads: one that was only just named knows nothing yet.
+    pub(crate) fn acting_leader(&self) -> Option<String> {
+        let acts =
+            |leader: &String| self.is_running(leader) && says_it_leads(self.snapshot, leader);
+        self.leader().filter(acts)
+    }
+
+    pub(crate) fn is_leader(&self, member: &str) -> bool {
+        self.record.leader.as_deref() == Some(member) || says_it_leads(self.snapshot, member)
+    }
+
+    /// Joined members other than `subject` whose engine is up, the leader first.
+    pub(crate) fn survivors(&self, subject: &str) -> Vec<&MemberRecord> {
+        let leader = self.leader();
+        let mut members: Vec<_> = self
+            .cluster_members()
+            .filter(|member| member.name != subject && member.state == MemberState::Joined)
+            .filter(|member| self.is_running(&member.name))
+            .collect();
+        members.sort_by_key(|member| (leader.as_deref() != Some(&member.name), member.ordinal));
+        members
+    }
+
+    /// The image that a member runs, as far as its manifest is known; else the wanted one.
+    pub(crate) fn image(&self, member: &str) -> Image<'a> {
+        let recorded = || {
+            let revision =
+                self.revision_of(self.record.members.iter().find(|m| m.name == member)?)?;
+            self.snapshot.images.get(&revision.image)
+        };
+        // The record is ahead of the pod until that is replaced.
+        let pod = self.snapshot.objects.pod(member);
+        let own = pod.and_then(|pod| self.snapshot.images.get(pods::image(pod)?));
+        own.or_else(recorded).map_or(
+            Image {
+                manifest: &self.wanted.manifest,
+                verbs: &self.wanted.verbs,
+            },
+            |image| Image {
+                manifest: &image.manifest,
+                verbs: &image.verbs,
+            },
+        )
+    }
+
+    /// What the member's pod is made from.
+    pub(crate) fn revision_of(&self, member: &MemberRecord) -> Option<&Revision> {
+        self.revisions
+            .iter()
+            .find(|known| known.number == member.revision)
+    }
+
+    /// What members' pods are to be made from.
+    pub(crate) fn wanted_revision(&self) -> Option<&Revision> {
+        self.revisions
+            .iter()
+            .find(|known| known.number == self.revision)
+    }
+
+    /// The member on which `verb` runs for `subject`, by the rule of the subject's image; `None`
+    /// when there is none now.
+    pub(crate) fn place(&self, verb: Verb, subject: &str) -> Option<String> {
+        let first = || {
+            let mut survivors = self.survivors(subject).into_iter();
+            let able = survivors.find(|member| self.image(&member.name).has(verb))?;
+            Some(able.name.clone())
+        };
+        match self.image(subject).rule(verb).runs_on {
+            RunsOn::Self_ => self.status(subject).map(|_| subject.to_owned()),
+            RunsOn::Leader => self.acting_leader(),
+            RunsOn::Survivor | RunsOn::Any | RunsOn::Every => first(),
+        }
+    }
+
+    /// Whether only `subject` has an image with this verb: during an update members run different ones.
+    pub(crate) fn is_alone_with(&self, verb: Verb, subject: &str) -> bool {
+        let others = self
+            .cluster_members()
+            .filter(|member| member.name != subject && member.state == MemberState::Joined);
+        let mut others = others.peekable();
+        others.peek().is_some() && !others.any(|member| self.image(&member.name).has(verb))
+    }
+
+    /// What is known of an operation, by the word of the member that carries it out only.
+    pub(crate) fn operation_report(&self, member: &str, id: &str) -> Option<&'a OperationReport> {
+        let status = self.snapshot.agents.get(member)?.known()?;
+        status.operations.iter().find(|report| report.id == id)
+    }
+
+    /// An operation on `member` about `subject`.
+    pub(crate) fn operation(
+        &self,
+        member: &str,
+        id: &str,
+        act: Act,
+        reason: CallReason,
+        subject: &str,
+    ) -> Operation {
+        let via = self.survivors(subject).first().map(|via| via.name.clone());
+        Operation {
+            member: member.to_owned(),
+            request: OperationRequest {
+                id: id.to_owned(),
+                operator_epoch: self.snapshot.operator.epoch,
+                view_generation: 0,
+                act,
+                reason,
+                subject: (member != subject).then(|| subject.to_owned()),
+                via: via.filter(|via| via != member),
+                params: serde_json::Map::new(),
+            },
+        }
+    }
+
+    /// The recorded changes of one kind, of this group.
+    pub(crate) fn changes(&self, kind: ChangeKind) -> impl Iterator<Item = &Change> {
+        self.record
+            .changes
+            .iter()
+            .filter(move |change| change.kind == kind)
+    }
+
+    pub(crate) fn change(&self, kind: ChangeKind, member: &str) -> Option<&Change> {
+        self.changes(kind).find(|change| change.member == member)
+    }
+
+    /// Whether a change of the group's members has begun.
+    pub(crate) fn is_changing(&self) -> bool {
+        use MemberState::{Joining, Leaving, Left};
+        let is_at_work = |member: &MemberRecord| matches!(member.state, Joining | Leaving | Left);
+        self.record.bootstrapped
+            && (self.record.members.iter().any(is_at_work) || !self.record.changes.is_empty())
+    }
+}
+
+/// Why an engine says what it says, in its image's words; empty when it gives no reason.
+pub(crate) fn reasons(health: &HealthOutput) -> String {
+    if health.message.is_empty() {
+        health.reasons.join(", ")
+    } else {
+        health.message.clone()
+    }
+}
+
+/// What an engine says of its cluster, in words.
+pub(crate) fn verdict(health: &HealthOutput) -> String {
+    let state = match health.cluster {
+        ClusterHealth::Ok => "the cluster is well",
+        ClusterHealth::Degraded => "the cluster is degraded",
+        ClusterHealth::PartlyLost => "part of the data is not available",
+        ClusterHealth::NoQuorum => "the cluster has no quorum",
+        ClusterHealth::Unknown => "the state of the cluster is not known",
+    };
+    let reasons = reasons(health);
+    if reasons.is_empty() {
+        state.to_owned()
+    } else {
+        format!("{state} ({reasons})")
+    }
+}

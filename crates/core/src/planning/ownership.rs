@@ -1,0 +1,35 @@
+//! Metadata that a Database needs when its objects are restored without status and owner references.
+
+use backlot_api::labels;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use crate::model::snapshot::{Snapshot, annotation, belongs_to};
+use crate::planning::build::{self, Kind};
+use crate::planning::desired::Wanted;
+use crate::planning::plan::{Target, Write};
+use crate::records::origin;
+
+/// Adopts the pods of the cluster that have no owner, and records on the Database that `spec.restoreFrom` is done.
+pub(crate) fn patches(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
+    let (database, uid) = (&snapshot.database, &wanted.cluster_uid);
+    let orphans = snapshot.objects.pods.iter().filter(|pod| {
+        belongs_to(*pod, uid)
+            && pod.owner_references().is_empty()
+            && pod.metadata.deletion_timestamp.is_none()
+    });
+    let adoptions = orphans.map(|pod| Write::Patch {
+        target: Target::of(Kind::Pod, pod),
+        patch: json!({"metadata": {"ownerReferences": build::owner(wanted)}}),
+    });
+    let is_restored =
+        database.spec.restore_from.is_some() && origin::unfinished(database).is_none();
+    let record =
+        (is_restored && annotation(database, labels::RESTORED_CLUSTER) != Some(uid)).then(|| {
+            Write::Patch {
+                target: Target::of(Kind::Database, database),
+                patch: json!({"metadata": {"annotations": {labels::RESTORED_CLUSTER: uid}}}),
+            }
+        });
+    adoptions.chain(record).collect()
+}

@@ -1,0 +1,11 @@
+//! State that is stored in the cluster Secret, in annotations or in status, and that several
+//! domains read.
+
+pub mod keyring;
+pub mod ledger;
+pub mod link_record;
+pub mod origin;
+pub mod receipt;
+pub mod staging;
+
+pub(crate) mod bootstrap_record;

@@ -1,0 +1,103 @@
+//! Receipts of Operations and DatabaseBackups. Tools that restore a namespace drop the status and assign new UIDs, but keep
+//! annotations. An annotation therefore records that an object was started, and how it ended.
+//!
+//! Invariant: an object with the receipt of another UID under its own name is never executed.
+
+use backlot_api::Reason;
+use backlot_api::labels::RECEIPT;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::model::conditions::{Conditions, is_managed};
+use crate::model::snapshot::annotation;
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Receipt {
+    uid: String,
+    namespace: String,
+    name: String,
+    created: Option<Time>,
+    /// The final status; absent while the object is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    status: Option<Value>,
+}
+
+fn read(object: &impl Conditions) -> Option<Receipt> {
+    serde_json::from_str(annotation(object, RECEIPT)?).ok()
+}
+
+/// The receipt of the object that this one is a restored copy of. A copy under another name is a new request.
+fn original(object: &impl Conditions) -> Option<Receipt> {
+    read(object)
+        .filter(|it| it.name == object.name_any() && Some(&it.uid) != object.meta().uid.as_ref())
+}
+
+fn is_finished(object: &impl Conditions) -> bool {
+    ["Complete", "Failed"]
+        .iter()
+        .any(|it| object.true_condition(it).is_some())
+}
+
+/// When the object, or the one that it was restored from, was created.
+pub(crate) fn created(object: &impl Conditions) -> Option<Time> {
+    original(object)
+        .and_then(|it| it.created)
+        .or(object.creation_timestamp())
+}
+
+/// Whether an object was restored from a backup of its namespace and still lacks its final status.
+pub fn awaits_status(object: &impl Conditions) -> bool {
+    !is_finished(object) && original(object).is_some()
+}
+
+/// Such an object with its final status. One that was in progress has failed.
+pub fn with_restored_status<K>(object: &K, now: Timestamp) -> Option<K>
+where
+    K: Conditions + Serialize + DeserializeOwned,
+{
+    let receipt = original(object).filter(|_| !is_finished(object))?;
+    let with = |status: Value| {
+        let mut value = json!(object);
+        value["status"] = status;
+        serde_json::from_value::<K>(value).ok().filter(is_finished)
+    };
+    let mut status = receipt.status.unwrap_or_default();
+    if let Some(fields) = status.as_object_mut()
+        && Some(receipt.namespace) != object.namespace()
+    {
+        // The data of a DatabaseBackup stays with the original namespace, and does not protect the copy.
+        fields.remove("clusterUid");
+    }
+    let message = "it was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
+    let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
+        json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
+    });
+    let failed = json!({"conditions": interrupted, "completionTime": Time(now)});
+    let mut restored = with(status).or_else(|| with(failed))?;
+    for condition in restored.status_fields().0 {
+        condition.observed_generation = object.meta().generation;
+    }
+    Some(restored)
+}
+
+/// The merge patch that brings the receipt of a started object up to date.
+pub fn patch<K: Conditions + Serialize>(object: &K) -> Option<Value> {
+    if object.find_condition("Complete").is_none() || original(object).is_some() {
+        return None;
+    }
+    let mut plain = object.clone();
+    plain.status_fields().0.retain(|it| !is_managed(it));
+    let receipt = Receipt {
+        uid: object.uid()?,
+        namespace: object.namespace()?,
+        name: object.name_any(),
+        created: object.creation_timestamp(),
+        status: is_finished(object).then(|| json!(plain)["status"].take()),
+    };
+    (read(object).as_ref() != Some(&receipt))
+        .then(|| json!({"metadata": {"uid": receipt.uid, "annotations": {RECEIPT: json!(receipt).to_string()}}}))
+}

@@ -1,0 +1,176 @@
+//! What a rotation keeps in the cluster's Secret: how far it is, and the keys and passwords that come or go.
+
+use backlot_api::Reason;
+use backlot_api::labels;
+use std::collections::BTreeMap;
+
+use backlot_standard::manifest::Manifest;
+use backlot_standard::rotation::{self, RotationView};
+use backlot_standard::sealed::OTHER;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+
+use crate::model::snapshot::{Snapshot, annotation, belongs_to, entry, label};
+use crate::planning::build::password_key;
+use crate::planning::plan::{Activity, stuck};
+
+/// Entry with whom operator and agents trust; the first of them signs.
+pub(super) const AUTHORITIES: &str = "ca.crt";
+const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
+
+/// How far it is. It lies in the Secret, and changes with the entries that it tells of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Record {
+    /// Absent when none goes on.
+    pub(super) phase: Option<Phase>,
+    /// The secrets that it is about, or was.
+    pub(super) names: Vec<String>,
+    pub(super) request_id: Option<String>,
+    /// Whether a person waits for it: until the overlap begins, or the end.
+    pub(super) is_asked: bool,
+    /// Writes of this record so far.
+    pub(super) steps: u32,
+    /// When the overlap began; afterwards, when all was over.
+    pub(super) since: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// A second authority is trusted.
+    Trust,
+    /// That one signs, and everybody has another key.
+    Switch,
+    /// The old one is trusted no more.
+    Retire,
+    Add,
+    Use,
+    /// Clients have time to read their binding.
+    Overlap,
+    Drop,
+}
+
+impl Record {
+    /// Its key in the cluster's Secret.
+    pub const ENTRY: &str = "secret.rotation.json";
+
+    pub(super) fn of(secret: &Secret) -> Option<Self> {
+        serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()
+    }
+}
+
+/// Entries of the Secret to write; `None` removes one.
+pub(super) type Changes = BTreeMap<String, Option<Vec<u8>>>;
+
+pub(super) fn version_key(name: &str, version: &str) -> String {
+    match version {
+        "current" => password_key(name),
+        _ => password_key(&format!("{name}.{version}")),
+    }
+}
+
+pub(super) fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
+    entry(secret, key).map(<[u8]>::to_vec)
+}
+
+/// The entries with [`OTHER`], by the names that they have without.
+pub(super) fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
+    let entries = secret.data.iter().flatten();
+    entries.filter_map(|(key, value)| Some((key.strip_prefix(OTHER)?, &*value.0)))
+}
+
+/// The certificate of the authority that signs.
+pub(super) fn signer(secret: &Secret) -> Vec<u8> {
+    let all = String::from_utf8_lossy(entry(secret, AUTHORITIES).unwrap_or_default());
+    let first = all.split_inclusive(END_OF_CERTIFICATE).next();
+    first.unwrap_or_default().into()
+}
+
+/// That, and the other one.
+pub(super) fn both(secret: &Secret) -> Option<Vec<u8>> {
+    let other = bytes(secret, &format!("{OTHER}{AUTHORITIES}"))?;
+    Some([signer(secret), other].concat())
+}
+
+/// What members are to confirm, once the Secret has all that the phase needs.
+pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
+    let Record { phase, names, .. } = Record::of(secret)?;
+    let has_next = |name: &String| entry(secret, &version_key(name, "next")).is_some();
+    let (phase, names) = match phase? {
+        Phase::Trust if both(secret) != bytes(secret, AUTHORITIES) => return None,
+        Phase::Add if !names.iter().all(has_next) => return None,
+        Phase::Trust | Phase::Switch | Phase::Retire => (None, vec![]),
+        Phase::Add => (Some("add"), names),
+        Phase::Use | Phase::Overlap => (Some("use"), names),
+        Phase::Drop => (Some("drop"), names),
+    };
+    let read = |name: &str, version: &str| bytes(secret, &version_key(name, version));
+    Some(RotationView {
+        digest: rotation::digest(entry(secret, AUTHORITIES)?, &names, read),
+        phase: phase.map(str::to_owned),
+        names,
+    })
+}
+
+/// Entry of the cluster's Secret that the operator increments with every change of another entry.
+pub const SERIAL: &str = "serial";
+
+/// The value of [`SERIAL`]; absent until the Secret is first changed.
+pub fn serial(secret: &Secret) -> Option<u64> {
+    str::from_utf8(entry(secret, SERIAL)?).ok()?.parse().ok()
+}
+
+/// The highest serial number that the cluster's Secret has had.
+pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
+    let seen = snapshot
+        .database
+        .status
+        .as_ref()
+        .and_then(|it| it.secret_serial);
+    seen.max(highest_escrowed_serial(snapshot))
+        .max(snapshot.objects.secret.as_deref().and_then(serial))
+}
+
+/// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would revive revoked credentials.
+pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
+    let secret = snapshot.objects.secret.as_deref()?;
+    let status = snapshot.database.status.as_ref();
+    let steps = status
+        .and_then(|it| it.rotation.as_ref())
+        .map_or(0, |it| it.steps);
+    let is_older = serial(secret) < highest_serial(snapshot)
+        || Record::of(secret).unwrap_or_default().steps < steps;
+    is_older.then(|| {
+        let (name, database) = (secret.name_any(), snapshot.database.name_any());
+        let message = format!(
+            "Secret {name} is an outdated copy, whose keys or passwords have since changed. Put the newest one back, \
+             or run kubectl backlot adopt {database}"
+        );
+        stuck(Reason::SecretOutdated, message)
+    })
+}
+
+/// A secret that is half replaced, and that an image with this manifest could not go on with.
+pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String> {
+    let record = Record::of(secret).filter(|it| it.phase.is_some())?;
+    let can = |name: &String| {
+        manifest
+            .secrets
+            .iter()
+            .any(|it| it.name == *name && it.rotation.is_some())
+    };
+    record.names.into_iter().find(|name| !can(name))
+}
+
+/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the status.
+fn highest_escrowed_serial(snapshot: &Snapshot) -> Option<u64> {
+    let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
+    let volumes = snapshot.objects.volumes.values();
+    volumes
+        .filter(|it| belongs_to(*it, cluster_uid))
+        .filter_map(|it| annotation(it, labels::ESCROW_SERIAL)?.parse::<u64>().ok())
+        .filter(|serial| *serial > 0)
+        .max()
+}

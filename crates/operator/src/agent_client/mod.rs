@@ -1,0 +1,7 @@
+//! Communication with the agents of the members over mutual TLS.
+
+pub mod agents;
+pub mod connection;
+
+pub(crate) mod calls;
+pub(crate) mod views;

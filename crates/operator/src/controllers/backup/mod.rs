@@ -1,0 +1,501 @@
+//! Carries out what `backlot_core::backup` decides: [`Protection`] for each Database, [`Stores`] for all stores.
+
+pub(crate) mod mover_keys;
+pub(crate) mod outcomes;
+pub(crate) mod receipts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use backlot_api::job::{self, Job};
+use backlot_api::{BackupStore, Database, Shared, labels};
+use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::stores::Offers;
+use backlot_core::backup::{self, Act, Facts, archiver, probes};
+use backlot_core::health::Source;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::{names, pods};
+use backlot_core::records::{origin, receipt};
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller;
+use backlot_kubeio::errors::describe;
+use backlot_kubeio::writes::WriteOutcome;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::{ByteString, NamespaceResourceScope};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::{Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::agent_client::agents::Agents;
+use crate::controllers::backup::mover_keys::keyring;
+use crate::controllers::backup::outcomes::{FailedActs, restored};
+use crate::controllers::database::queries;
+use crate::runtime::caches::Caches;
+use crate::runtime::context::Operator;
+
+use crate::runtime::status;
+
+/// Pause while caches fill, and between two looks at all archivers; those ask nobody.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// The controller of each Database's backups; its keys are those of Databases.
+pub struct Protection<A> {
+    operator: Arc<Operator<A>>,
+    /// Why movers could not be started.
+    troubles: Mutex<BTreeMap<Key, String>>,
+}
+
+impl<A> Protection<A> {
+    /// The controller.
+    pub fn new(operator: Arc<Operator<A>>) -> Self {
+        let troubles = Mutex::default();
+        Self { operator, troubles }
+    }
+
+    fn troubles(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, String>> {
+        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn shared<K>(objects: Vec<Arc<K>>) -> Vec<Shared<K>> {
+    objects.into_iter().map(Shared::from).collect()
+}
+
+impl Caches {
+    /// Names of the VolumeSnapshots that are about to be restored in a namespace.
+    fn snapshots_in_use(&self, namespace: &str) -> Vec<String> {
+        let (databases, operations) = (self.databases.all(), self.operations.all());
+        let of_databases = databases
+            .iter()
+            .map(|it| (&it.metadata, origin::volume_snapshot(it)));
+        let of_operations = operations.iter().filter(|it| !it.is_over()).map(|it| {
+            let restore = it.spec.restore.as_ref();
+            (
+                &it.metadata,
+                restore.and_then(|it| it.from.volume_snapshot_name.as_deref()),
+            )
+        });
+        let here = of_databases
+            .chain(of_operations)
+            .filter(|it| it.0.namespace.as_deref() == Some(namespace));
+        here.filter_map(|it| it.1.map(str::to_owned)).collect()
+    }
+
+    /// Decides with the stores as a namespace sees them; `None` while that is not known.
+    fn with_offers<T>(&self, namespace: &str, decide: impl FnOnce(Offers<'_>) -> T) -> Option<T> {
+        let stores: Vec<Shared<BackupStore>> = shared(self.stores.all());
+        let known = self.namespaces.get(&Key::global(namespace))?;
+        Some(decide(Offers {
+            stores: &stores,
+            namespace,
+            uid: known.metadata.uid.as_deref().unwrap_or_default(),
+            labels: known.labels(),
+        }))
+    }
+}
+
+impl<A: Agents> Protection<A> {
+    fn decide(&self, key: &Key, epoch: u64, offers: Offers<'_>) -> backup::Step {
+        let (operator, caches) = (&self.operator, &self.operator.caches);
+        let mut backups = shared(caches.backups.group(key));
+        backups.retain(|it| !receipt::awaits_status(&**it));
+        let mover = caches.movers.get(&Key {
+            namespace: operator.facts(epoch).namespace,
+            name: names::mover(&key.namespace, &key.name),
+        });
+        let is_concerned = |database: Arc<Database>| {
+            let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
+            database.spec.backup.is_some()
+                || database.spec.restore_from.is_some()
+                || database.status.iter().any(|it| it.backup.is_some())
+                || offers.default_for(&database).is_some()
+                || conditions.any(|it| [backup::PROTECTED, backup::RESTORED].contains(&&*it.type_))
+        };
+        let mut operations = shared(caches.operations.all());
+        operations.retain(|it| restored(it).as_ref() == Some(key) && !it.is_over());
+        operations.retain(|it| !receipt::awaits_status(&**it));
+        if backups.is_empty()
+            && operations.is_empty()
+            && mover.is_none()
+            && !caches.databases.get(key).is_some_and(is_concerned)
+        {
+            return backup::Step::default();
+        }
+        let snapshot = operator.snapshot(key, epoch);
+        let has_members = snapshot
+            .as_ref()
+            .is_some_and(|it| it.database.status.as_ref().is_some_and(|it| it.members > 0));
+        // Silence says nothing yet.
+        let is_known = !has_members || operator.agents.is_acquainted(key);
+        let wanted = snapshot
+            .as_ref()
+            .filter(|_| is_known)
+            .and_then(validate::routed);
+        let trial = snapshot.as_ref().and_then(|snapshot| {
+            let name = backup::trial_name(&snapshot.database);
+            caches.databases.get(&Key {
+                name,
+                ..key.clone()
+            })
+        });
+        let volume_snapshots = caches.volume_snapshots_in(&key.namespace).map(shared);
+        let has_any = volume_snapshots.as_ref().is_some_and(|all| !all.is_empty());
+        let in_use = has_any.then(|| caches.snapshots_in_use(&key.namespace));
+        backup::step(&Facts {
+            snapshots_in_use: &in_use.unwrap_or_default(),
+            volume_snapshots: volume_snapshots.as_deref(),
+            now: Timestamp::now(),
+            snapshot: snapshot.as_ref(),
+            wanted: wanted.as_ref(),
+            offers,
+            backups: &backups,
+            operations: &operations,
+            mover: mover.as_deref(),
+            movers: &shared(caches.movers.all()),
+            trial: trial.as_deref(),
+            trouble: self.troubles().get(key).map(String::as_str),
+        })
+    }
+}
+
+impl<A: Agents> Controller for Protection<A> {
+    const NAME: &'static str = "protection";
+    const LEADER_ONLY: bool = true;
+    type Error = anyhow::Error;
+
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>> {
+        let (operator, caches) = (&self.operator, &self.operator.caches);
+        if !caches.know_backups(&key.namespace, &operator.facts(epoch).namespace) {
+            return Ok(Some(PAUSE));
+        }
+        if Box::pin(receipts::sync_database(operator, key)).await? {
+            return Ok(Some(PAUSE));
+        }
+        let decide = |offers: Offers<'_>| self.decide(key, epoch, offers);
+        let step = match caches.with_offers(&key.namespace, decide) {
+            Some(step) => step,
+            None if caches.databases.get(key).is_some() => return Ok(Some(PAUSE)),
+            // A namespace that is gone may have left a mover.
+            None => decide(Offers {
+                stores: &[],
+                namespace: &key.namespace,
+                uid: "",
+                labels: &BTreeMap::new(),
+            }),
+        };
+        if step.needs_volume_snapshots {
+            caches.snapshots_needed.notify_one();
+        }
+        let (mut trouble, mut failed) = (None, FailedActs::default());
+        for act in &step.acts {
+            let Err(error) = carry_out(operator, act).await else {
+                continue;
+            };
+            failed.add(act, &error);
+            if ends_step(act, &error) {
+                failed.report(operator, key, false).await?;
+                return Err(error);
+            }
+            let error = describe(&*error);
+            tracing::warn!(database = %key, error, "write for backups failed");
+            if matches!(act, Act::Start(_)) {
+                trouble = Some(error);
+            }
+        }
+        match trouble {
+            Some(trouble) => self.troubles().insert(key.clone(), trouble),
+            None => self.troubles().remove(key),
+        };
+        failed.report(operator, key, true).await?;
+        Ok(step.again)
+    }
+}
+
+/// Whether the acts after a failed one are skipped. A result must be recorded before its mover is
+/// deleted, but a rejected cleanup or verification must not block backups.
+fn ends_step(act: &Act, error: &anyhow::Error) -> bool {
+    match act {
+        Act::Tell(_) | Act::Record(_) | Act::Answer(_) | Act::Judge(_) => true,
+        Act::Start(_) | Act::Snapshot(_) | Act::Approve(..) | Act::Release(_) => false,
+        Act::Order(_) | Act::Drop(_) | Act::Try(_) | Act::Discard(_) | Act::Stop(_) => {
+            !WriteOutcome::of_error(&**error).is_rejected()
+        }
+    }
+}
+
+/// The controller of all stores, with their probes and archivers; it has one key, which means nothing.
+pub struct Stores<A> {
+    operator: Arc<Operator<A>>,
+    /// Why probes could not be started, by their names.
+    troubles: tokio::sync::Mutex<BTreeMap<String, String>>,
+}
+
+impl<A> Stores<A> {
+    /// The controller.
+    pub fn new(operator: Arc<Operator<A>>) -> Self {
+        let troubles = tokio::sync::Mutex::default();
+        Self { operator, troubles }
+    }
+
+    /// Looks after the probes of stores, and takes their pods out of `pods`.
+    async fn probe(&self, pods: &mut Vec<Shared<Pod>>) {
+        let mut troubles = self.troubles.lock().await;
+        let before = std::mem::take(&mut *troubles);
+        for store in shared(self.operator.caches.stores.all()) {
+            let name = names::probe(&store.name_any());
+            let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
+            let trouble = before.get(&name).map(String::as_str);
+            let mut outcome = WriteOutcome::default();
+            for act in probes::acts(&store, pod.as_deref(), trouble, Timestamp::now()) {
+                let Err(error) = carry_out(&self.operator, &act).await else {
+                    continue;
+                };
+                outcome.merge(WriteOutcome::of_error(&*error));
+                if matches!(act, Act::Start(_)) {
+                    troubles.insert(name.clone(), describe(&*error));
+                } else {
+                    tracing::warn!(error = describe(&*error), "store not probed");
+                }
+            }
+            let reported = status::report(&self.operator.client, &*store, Source::Main, &outcome);
+            if let Err(error) = reported.await {
+                tracing::info!(error = describe(&error), "store status not written");
+            }
+        }
+    }
+}
+
+impl<A: Agents> Controller for Stores<A> {
+    const NAME: &'static str = "store";
+    const LEADER_ONLY: bool = true;
+    type Error = kube::Error;
+
+    async fn reconcile(&self, _: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
+        let (caches, facts) = (&self.operator.caches, self.operator.facts(epoch));
+        let mut pods = shared(caches.movers.all());
+        pods.retain(|pod| names::moved(&pod.name_any()).is_none());
+        if pods.is_empty() && caches.stores.keys().is_empty() {
+            FailedActs::default()
+                .report_archivers(&self.operator)
+                .await?;
+            return Ok(None);
+        }
+        self.probe(&mut pods).await;
+        let mut databases = shared(caches.databases.all());
+        databases.retain(|database| {
+            let image = || caches.image(database.status.as_ref()?.image.as_ref()?);
+            let has_spool = || {
+                image()?
+                    .spec
+                    .manifest
+                    .backup
+                    .as_ref()?
+                    .spool
+                    .as_ref()
+                    .map(drop)
+            };
+            archiver::is_served(database) && has_spool().is_some()
+        });
+        let namespaces: BTreeSet<_> = databases
+            .iter()
+            .filter_map(ResourceExt::namespace)
+            .collect();
+        let mut wanted = vec![];
+        for namespace in namespaces {
+            if !caches.know_backups(&namespace, &facts.namespace) {
+                return Ok(Some(PAUSE));
+            }
+            let own = databases
+                .iter()
+                .filter(|it| it.metadata.namespace.as_ref() == Some(&namespace));
+            let own: Vec<_> = own.cloned().collect();
+            let archivers =
+                caches.with_offers(&namespace, |offers| archiver::wanted(&own, offers, &facts));
+            wanted.extend(archivers.into_iter().flatten());
+        }
+        let members = shared(caches.pods.all());
+        let (namespaces, now) = (shared(caches.namespaces.all()), Timestamp::now());
+        archiver::defer_replacement(&mut wanted, &pods, &members, now);
+        archiver::keep_during_cascade(&mut wanted, &pods, &databases, &namespaces, now);
+        let mut failed = FailedActs::default();
+        for act in archiver::acts(wanted, &pods) {
+            // One that fails holds up no other; its Databases say that their log is behind.
+            if let Err(error) = carry_out(&self.operator, &act).await {
+                tracing::warn!(error = describe(&*error), "archiver not as wanted");
+                failed.add(&act, &error);
+            }
+        }
+        failed.report_archivers(&self.operator).await?;
+        Ok(Some(PAUSE))
+    }
+}
+
+/// What is written here.
+trait Object:
+    Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+    + Clone
+    + Debug
+    + Serialize
+    + DeserializeOwned
+{
+}
+
+impl<K> Object for K where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + Serialize
+        + DeserializeOwned
+{
+}
+
+async fn carry_out<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
+    let client = &operator.client;
+    match act {
+        Act::Tell(database) => Ok(status::write(client, &**database).await.map(drop)?),
+        Act::Record(backup) => Ok(status::write(client, &**backup).await.map(drop)?),
+        Act::Answer(operation) => Ok(status::write(client, &**operation).await.map(drop)?),
+        Act::Judge(store) => Ok(status::write(client, &**store).await.map(drop)?),
+        Act::Snapshot(snapshot) => {
+            create_for(
+                operator,
+                &**snapshot,
+                snapshot.labels().get(labels::DATABASE),
+            )
+            .await
+        }
+        Act::Approve(snapshot, time) => {
+            let patch = serde_json::json!({"metadata": {"uid": snapshot.uid(), "annotations": {labels::CUT_BY: time}}});
+            let (api, name) = (api(operator, &**snapshot), snapshot.name_any());
+            Ok(api
+                .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
+                .await
+                .map(drop)?)
+        }
+        Act::Release(snapshot) => delete(operator, &**snapshot).await,
+        Act::Order(backup) => {
+            create_for(operator, &**backup, Some(&backup.spec.database_name)).await
+        }
+        Act::Try(trial) => {
+            create_for(operator, &**trial, trial.labels().get(labels::VERIFIES)).await
+        }
+        Act::Drop(backup) => delete(operator, &**backup).await,
+        Act::Discard(trial) => delete(operator, &**trial).await,
+        Act::Stop(pod) => delete(operator, &**pod).await,
+        Act::Start(mover) => start(operator, mover).await,
+    }
+}
+
+fn api<A, K: Object>(operator: &Operator<A>, object: &K) -> Api<K> {
+    Api::namespaced(
+        operator.client.clone(),
+        &object.namespace().unwrap_or_default(),
+    )
+}
+
+/// Names a write in an error message.
+fn action<K: Object>(verb: &str, object: &K) -> String {
+    format!("{verb} {} {}", K::kind(&()), Key::of(object))
+}
+
+/// Answers the object, unless there was one of its name already.
+async fn create<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<Option<K>> {
+    match api(operator, object)
+        .create(&PostParams::default(), object)
+        .await
+    {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
+        made => made.map(Some).with_context(|| action("create", object)),
+    }
+}
+
+/// Creates an object with the metadata that it inherits from the installation and the named Database.
+async fn create_for<A, K: Object>(
+    operator: &Operator<A>,
+    object: &K,
+    database: Option<&String>,
+) -> Result<()> {
+    create(operator, &operator.with_metadata(object, database))
+        .await
+        .map(drop)
+}
+
+async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> {
+    let preconditions = Preconditions {
+        uid: object.uid(),
+        resource_version: object.resource_version(),
+    };
+    let guarded = DeleteParams::default().preconditions(preconditions);
+    match api(operator, object)
+        .delete(&object.name_any(), &guarded)
+        .await
+    {
+        Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
+        done => done.map(drop).with_context(|| action("delete", object)),
+    }
+}
+
+/// Creates the pod, then its Secret, which Kubernetes removes with it.
+async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
+    let facts = operator.facts(0);
+    let files = match &mover.work {
+        Work::Task(task) => {
+            let keys = keyring(operator, mover, task, &facts.namespace).await?;
+            let job = Job {
+                place: mover.store.spec.location(),
+                task: task.clone(),
+                quota_bytes: mover.quota_bytes(),
+            };
+            let files = [
+                (job::JOB, serde_json::to_vec(&job)?),
+                (job::KEYS, serde_json::to_vec(&keys)?),
+            ];
+            files
+                .map(|(name, bytes)| (name.to_owned(), ByteString(bytes)))
+                .into()
+        }
+        Work::Mask(_, binding) => binding.clone(),
+    };
+    let mut pod: Pod = serde_json::from_value(backup::mover_pod(
+        mover,
+        Timestamp::now().as_millisecond(),
+        &facts,
+    ))?;
+    let pod = match operator.caches.movers.get(&Key::of(&pod)) {
+        // The pod is still pending, possibly because of the previous defaults or image.
+        Some(known)
+            if !facts.platform.is_applied_to(&known, &[])
+                || pods::has_other_agent(&known, &facts.agent_image) =>
+        {
+            return delete(operator, &*known).await;
+        }
+        Some(known) => Some(Pod::clone(&known)),
+        None => {
+            if let (Some(claim), Work::Task(_)) = (&mover.store.spec.claim_name, &mover.work) {
+                queries::keep_pod_with_claim(&operator.client, &mut pod, claim).await?;
+            }
+            create(operator, &pod).await?
+        }
+    };
+    let Some(pod) = pod.filter(|pod| pod.labels().get(labels::JOB) == Some(&mover.job)) else {
+        return Ok(());
+    };
+    let mut secret = Secret {
+        data: Some(files),
+        type_: Some("Opaque".to_owned()),
+        ..Secret::default()
+    };
+    secret.metadata.name = pod.annotations().get(labels::JOB).cloned();
+    secret.metadata.namespace = Some(facts.namespace);
+    secret.labels_mut().insert(
+        labels::MANAGED_BY.to_owned(),
+        labels::MANAGED_BY_VALUE.to_owned(),
+    );
+    secret.owner_references_mut().extend(pod.owner_ref(&()));
+    create_for(operator, &secret, None).await
+}

@@ -1,0 +1,58 @@
+//! Writes the receipts of Operations and DatabaseBackups, and restores their status from them (`backlot_core::records::receipt`).
+
+use std::fmt::Debug;
+
+use backlot_core::health::HealthRules;
+use backlot_core::records::receipt;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::errors::describe;
+use jiff::Timestamp;
+use k8s_openapi::NamespaceResourceScope;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::controllers::backup::outcomes::restored;
+use crate::runtime::context::Operator;
+use crate::runtime::status;
+
+/// Synchronizes receipt and status. Returns whether the object was written, so that the cached one is outdated.
+///
+/// A receipt that cannot be written does not block the work itself.
+pub(crate) async fn sync<K>(client: &Client, object: &K) -> kube::Result<bool>
+where
+    K: HealthRules<Scope = NamespaceResourceScope> + Debug + Serialize + DeserializeOwned,
+{
+    if let Some(restored) = receipt::with_restored_status(object, Timestamp::now()) {
+        return status::write(client, &restored).await.map(|_| true);
+    }
+    let Some(patch) = receipt::patch(object) else {
+        return Ok(false);
+    };
+    let key = Key::of(object);
+    let api: Api<K> = Api::namespaced(client.clone(), &key.namespace);
+    let result = api
+        .patch(&key.name, &PatchParams::default(), &Patch::Merge(patch))
+        .await;
+    if let Err(error) = &result {
+        tracing::warn!(object = %key, error = describe(error), "receipt not written");
+    }
+    Ok(result.is_ok_and(|it| it.meta().resource_version != object.meta().resource_version))
+}
+
+/// Like [`sync`], for the DatabaseBackups and restore Operations of a Database. Stops at the first write.
+pub(crate) async fn sync_database<A>(operator: &Operator<A>, key: &Key) -> kube::Result<bool> {
+    for backup in operator.caches.backups.group(key) {
+        if sync(&operator.client, &*backup).await? {
+            return Ok(true);
+        }
+    }
+    for operation in operator.caches.operations.in_namespace(&key.namespace) {
+        if restored(&operation).as_ref() == Some(key) && sync(&operator.client, &*operation).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

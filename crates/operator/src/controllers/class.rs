@@ -1,0 +1,426 @@
+//! Reconciles one DatabaseClass: each image runs once in a short-lived pod with the agent, which
+//! serves its manifest. The operator never talks to a registry; pull secrets, mirrors and
+//! air-gapped sites work as for any pod.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use backlot_api::database_class::{ClassVersion, InspectedVersion, PullSecretRef};
+use backlot_api::labels::AGENT;
+use backlot_api::{DatabaseClass, DatabaseImage};
+use backlot_core::class;
+use backlot_core::health::{Conditions as _, Source};
+use backlot_core::model::platform::Platform;
+use backlot_core::model::pods;
+use backlot_core::planning::build::{self, SecretOrder};
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::controller::Controller;
+use backlot_kubeio::writes::WriteOutcome;
+use backlot_standard::layout::names;
+use hyper::Method;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::api::{Api, DeleteParams, PostParams, Preconditions};
+use kube::{Client, ResourceExt};
+use serde::Deserialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+
+use crate::agent_client::agents::endpoint;
+use crate::agent_client::connection::{CallError, Identity, LONGEST_MANIFEST, Peer};
+use crate::runtime::caches::Caches;
+use crate::runtime::context::LostImages;
+use crate::runtime::status;
+use crate::security::pki;
+
+/// Secret with the keys of inspections, in the operator's namespace.
+const IDENTITY: &str = "backlot-inspection";
+/// Name in inspection certificates.
+const UID: &str = "inspection";
+/// Pause while an inspection runs.
+const SOON: Duration = Duration::from_millis(700);
+/// Pause before a failed inspection is tried again.
+const LATER: Duration = Duration::from_secs(30);
+
+/// Why a class could not be reconciled.
+#[derive(Debug, thiserror::Error)]
+pub enum ClassError {
+    /// The API server refused or did not answer.
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    /// Keys could not be made.
+    #[error(transparent)]
+    Pki(#[from] pki::PkiError),
+    /// The pod could not be put into words.
+    #[error("pod: {0}")]
+    Object(#[from] serde_json::Error),
+    /// The inspection Secret is unusable.
+    #[error("Secret {IDENTITY}: {0}. Delete it; it is made anew")]
+    Identity(String),
+}
+
+/// What inspections need.
+#[derive(Clone)]
+pub struct Inspector {
+    /// Kubernetes.
+    pub client: Client,
+    /// The operator's namespace.
+    pub namespace: String,
+    /// Image with the agent.
+    pub agent_image: String,
+    /// Defaults for inspection pods.
+    pub platform: Platform,
+}
+
+#[derive(Deserialize)]
+struct Inspected {
+    manifest: Value,
+    #[serde(default)]
+    verbs: Vec<String>,
+}
+
+enum Outcome {
+    Pending(String, Duration),
+    Judged(Box<InspectedVersion>, Option<Box<DatabaseImage>>),
+}
+
+/// The controller of `DatabaseClasses`.
+pub struct Classes {
+    /// Where the classes are.
+    pub caches: Caches,
+    /// What inspections need.
+    pub inspector: Inspector,
+    /// Images that databases run and nobody knows any more.
+    pub lost_images: watch::Receiver<LostImages>,
+}
+
+impl Classes {
+    /// Images of a class's databases that are still to be looked at again.
+    fn lost_images(&self, class: &str) -> Vec<String> {
+        let lost = self.lost_images.borrow();
+        let own = lost.values().filter(|(of, _)| of == class);
+        let own: BTreeSet<_> = own.flat_map(|(_, images)| images).collect();
+        let unknown = own
+            .into_iter()
+            .filter(|image| self.caches.image(image).is_none());
+        unknown.cloned().collect()
+    }
+}
+
+impl Controller for Classes {
+    const NAME: &'static str = "class";
+    const LEADER_ONLY: bool = true;
+    type Error = ClassError;
+
+    async fn reconcile(&self, key: &Key, _: u64) -> Result<Option<Duration>, ClassError> {
+        match self.caches.classes.get(key) {
+            Some(class) => {
+                let lost = self.lost_images(&key.name);
+                let result = reconcile(&self.inspector, &class, &lost).await;
+                let outcome = WriteOutcome::of(&result);
+                status::report(&self.inspector.client, &*class, Source::Main, &outcome).await?;
+                result
+            }
+            None => Ok(None),
+        }
+    }
+}
+
+/// Has what is not inspected yet inspected, and `lost` images once more; answers after which time to look
+/// again.
+pub async fn reconcile(
+    inspector: &Inspector,
+    class: &DatabaseClass,
+    lost: &[String],
+) -> Result<Option<Duration>, ClassError> {
+    let mut versions = class
+        .status
+        .as_ref()
+        .map(|status| status.versions.clone())
+        .unwrap_or_default();
+    let observed = class
+        .find_condition("Ready")
+        .and_then(|ready| ready.observed_generation);
+    if observed != class.metadata.generation {
+        // An edited class is the moment to try refused images again.
+        versions.retain(|version| version.error.is_none());
+    }
+    versions.retain(|version| !class::needs_reinspection(version));
+    versions = still_kept(inspector, versions).await?;
+    let mut class = class.clone();
+    if let Some(status) = class.status.as_mut() {
+        status.versions.clone_from(&versions);
+    }
+    let (mut pending, mut again) = (vec![], None::<Duration>);
+    let lost = lost.iter().map(|image| ClassVersion {
+        version: "in use".to_owned(),
+        image: image.clone(),
+        ..ClassVersion::default()
+    });
+    for version in class::to_inspect(&class).into_iter().chain(lost) {
+        match inspect(inspector, &class, &version).await? {
+            Outcome::Judged(inspected, image) => {
+                if let Some(image) = image {
+                    keep(inspector, &image).await?;
+                }
+                versions.retain(|known| {
+                    known.version != inspected.version || known.image != inspected.image
+                });
+                versions.push(*inspected);
+            }
+            Outcome::Pending(message, pause) => {
+                pending.push(message);
+                again = Some(again.map_or(pause, |again| again.min(pause)));
+            }
+        }
+    }
+    let order = |name: &str| {
+        class
+            .spec
+            .versions
+            .iter()
+            .position(|version| version.version == name)
+    };
+    versions.sort_by_key(|version| order(&version.version));
+    let status = class::class_status(&class, versions, &pending, Timestamp::now());
+    let api: Api<DatabaseClass> = Api::all(inspector.client.clone());
+    let live = api.get(&class.name_any()).await?;
+    let decided = DatabaseClass {
+        status: Some(status),
+        ..live.clone()
+    };
+    status::write_if_changed(&inspector.client, &live, decided).await?;
+    Ok(again)
+}
+
+/// Versions whose image need not be looked at again: what it said of itself is still there.
+async fn still_kept(
+    inspector: &Inspector,
+    versions: Vec<InspectedVersion>,
+) -> Result<Vec<InspectedVersion>, ClassError> {
+    let api: Api<DatabaseImage> = Api::all(inspector.client.clone());
+    let mut kept = vec![];
+    for version in versions {
+        let name = class::image_name_of(&version);
+        if name.is_none() || api.get_opt(&name.unwrap_or_default()).await?.is_some() {
+            kept.push(version);
+        }
+    }
+    Ok(kept)
+}
+
+/// Keeps what an image says of itself, for as long as members run it.
+async fn keep(inspector: &Inspector, image: &DatabaseImage) -> Result<(), ClassError> {
+    let api: Api<DatabaseImage> = Api::all(inspector.client.clone());
+    match api.create(&PostParams::default(), image).await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        other => other.map(drop).map_err(ClassError::from),
+    }
+}
+
+fn pending(version: &ClassVersion, why: &str, pause: Duration) -> Outcome {
+    let said = format!("{}: image {}: {why}", version.version, version.image);
+    Outcome::Pending(said, pause)
+}
+
+async fn inspect(
+    inspector: &Inspector,
+    class: &DatabaseClass,
+    version: &ClassVersion,
+) -> Result<Outcome, ClassError> {
+    let name = pod_name(class, version);
+    let pull = &PullSecretRef::names(&class.spec.image_pull_secrets);
+    let pods: Api<Pod> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
+    let Some(pod) = pods.get_opt(&name).await? else {
+        identity(inspector).await?;
+        let object = build::inspection_pod(
+            &name,
+            &inspector.namespace,
+            &version.image,
+            IDENTITY,
+            pull,
+            &inspector.agent_image,
+            &inspector.platform,
+        );
+        let pod: Pod = serde_json::from_value(object.body)?;
+        match pods.create(&PostParams::default(), &pod).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => {}
+            other => drop(other?),
+        }
+        return Ok(pending(version, "it is being inspected", SOON));
+    };
+    let status = pod.status.clone().unwrap_or_default();
+    let phase = status.phase.clone().unwrap_or_default();
+    if !has_agent(&pod, &inspector.agent_image) || !inspector.platform.is_applied_to(&pod, pull) {
+        remove(&pods, &pod).await?;
+        return Ok(pending(version, "it is being inspected", SOON));
+    }
+    let has_exited = pods::termination(&pod, pods::ENGINE_CONTAINER).is_some();
+    if has_exited || matches!(phase.as_str(), "Failed" | "Succeeded") {
+        let why = exit_message(&pod);
+        remove(&pods, &pod).await?;
+        let why = format!("it could not be inspected: {why}. It is tried again");
+        return Ok(pending(version, &why, LATER));
+    }
+    let engine = status
+        .container_statuses
+        .iter()
+        .flatten()
+        .find(|container| container.name == "engine");
+    let is_running = engine
+        .and_then(|engine| engine.state.as_ref()?.running.as_ref())
+        .is_some();
+    let (Some(address), Some(engine), true) = (status.pod_ip.clone(), engine, is_running) else {
+        let waits = pods::trouble(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
+        return Ok(pending(version, &waits, SOON));
+    };
+    let outcome = ask(
+        inspector,
+        (class, version),
+        &address,
+        pin(&version.image, &engine.image_id),
+    )
+    .await?;
+    if matches!(outcome, Outcome::Judged(..)) {
+        remove(&pods, &pod).await?;
+    }
+    Ok(outcome)
+}
+
+fn pod_name(class: &DatabaseClass, version: &ClassVersion) -> String {
+    let hash = Sha256::digest(format!("{} {}", class.name_any(), version.image));
+    format!("backlot-inspect-{}", &format!("{hash:x}")[..12])
+}
+
+/// The agent of an earlier operator leaves out of a manifest what it does not know.
+fn has_agent(pod: &Pod, image: &str) -> bool {
+    pod.annotations()
+        .get(AGENT)
+        .is_some_and(|agent| agent == image)
+}
+
+async fn ask(
+    inspector: &Inspector,
+    (class, version): (&DatabaseClass, &ClassVersion),
+    address: &str,
+    pinned: String,
+) -> Result<Outcome, ClassError> {
+    let name = names::member(UID, UID);
+    let peer = Peer::new(endpoint(address), name, identity(inspector).await?);
+    let outcome = match peer
+        .call::<Inspected>(Method::GET, "/v1/manifest", vec![], LONGEST_MANIFEST)
+        .await
+    {
+        Ok(answer) => {
+            let (inspected, image) =
+                class::judge(class, version, pinned, &answer.manifest, answer.verbs);
+            Outcome::Judged(Box::new(inspected), image.map(Box::new))
+        }
+        Err(CallError::Refused { message, .. }) => {
+            Outcome::Judged(Box::new(class::refused(version, message)), None)
+        }
+        Err(error) => pending(version, &error.to_string(), SOON),
+    };
+    Ok(outcome)
+}
+
+/// The reference that members run: the class's own digest, or else the one that the kubelet reports.
+///
+/// A node that holds the same image from several repositories may report any of their digests.
+fn pin(image: &str, image_id: &str) -> String {
+    match image.split_once('@').or_else(|| image_id.split_once('@')) {
+        Some((_, digest)) => format!("{}@{digest}", class::repository(image)),
+        None => image.to_owned(),
+    }
+}
+
+async fn remove(pods: &Api<Pod>, pod: &Pod) -> Result<(), ClassError> {
+    let preconditions = Preconditions {
+        uid: pod.uid(),
+        resource_version: None,
+    };
+    match pods
+        .delete(
+            &pod.name_any(),
+            &DeleteParams::default().preconditions(preconditions),
+        )
+        .await
+    {
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
+        other => other.map(drop).map_err(ClassError::from),
+    }
+}
+
+fn exit_message(pod: &Pod) -> String {
+    let status = pod.status.clone().unwrap_or_default();
+    let containers = status
+        .init_container_statuses
+        .iter()
+        .flatten()
+        .chain(status.container_statuses.iter().flatten());
+    let ended = containers
+        .filter_map(|container| container.state.as_ref()?.terminated.clone())
+        .find(|ended| ended.exit_code != 0);
+    ended.map_or_else(
+        || {
+            status
+                .message
+                .clone()
+                .or(status.reason.clone())
+                .unwrap_or_else(|| "the pod ended".to_owned())
+        },
+        |ended| {
+            format!(
+                "exit code {} {}",
+                ended.exit_code,
+                ended.message.or(ended.reason).unwrap_or_default()
+            )
+            .trim()
+            .to_owned()
+        },
+    )
+}
+
+/// The identity of inspections; its Secret is made once.
+async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
+    let secrets: Api<Secret> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
+    let order = SecretOrder {
+        name: IDENTITY.to_owned(),
+        cluster_uid: UID.to_owned(),
+        other_keys: false,
+        inherited: BTreeMap::new(),
+        is_new: true,
+        members: vec![UID.to_owned()],
+        labels: Value::Null,
+        passwords: BTreeMap::new(),
+    };
+    let entries = || pki::fill(&order, &BTreeMap::new());
+    let secret = crate::security::own_secrets::get_or_make::<ClassError>(
+        secrets,
+        IDENTITY,
+        &inspector.platform,
+        entries,
+    )
+    .await?;
+    Identity::of(&secret).map_err(ClassError::Identity)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::pin;
+
+    #[test]
+    fn an_image_is_pinned_by_the_digest_that_runs() {
+        assert_eq!(
+            pin("reg.example:5000/pg:15", "reg.example:5000/pg@sha256:ab"),
+            "reg.example:5000/pg@sha256:ab"
+        );
+        assert_eq!(
+            pin("mirror/pg:15", "docker-pullable://other/pg@sha256:ab"),
+            "mirror/pg@sha256:ab"
+        );
+        assert_eq!(pin("pg@sha256:ab", "sha256:cd"), "pg@sha256:ab");
+        assert_eq!(pin("pg@sha256:ab", "other@sha256:cd"), "pg@sha256:ab");
+    }
+}

@@ -1,0 +1,492 @@
+//! The stage that writes. Each write is guarded: creates never overwrite, everything else carries the UID
+//! and resourceVersion of what was decided on, and a delete is preceded by fresh reads of the Database
+//! and of its target.
+
+use std::collections::BTreeMap;
+
+use backlot_api::Reason;
+use backlot_api::{Database, FIELD_MANAGER, Shared, labels};
+use backlot_core::model::names;
+use backlot_core::model::platform::Platform;
+use backlot_core::model::snapshot::{annotation, belongs_to};
+use backlot_core::planning::build::{self, Kind, Object, SecretOrder};
+use backlot_core::planning::plan::{Activity, Succession, Target, Write, stuck};
+use backlot_core::records::keyring::{Keyring, Order};
+use backlot_core::records::staging;
+use backlot_core::security::credentials;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::errors::describe;
+use backlot_kubeio::item::Item;
+use backlot_kubeio::writes::WriteOutcome;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
+use kube::core::{ApiResource, DynamicResourceScope};
+use kube::{Client, Resource, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::security::cert_manager::{IssuerError, Request};
+use crate::security::certificates::Own;
+use crate::security::pki::{self, PkiError};
+
+/// Why a write was not done.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    /// The API server refused or did not answer.
+    #[error("{verb} {} {name}: {}", kind.resource().kind, describe(source))]
+    Api {
+        /// What was tried.
+        verb: &'static str,
+        /// Kind of the object.
+        kind: Kind,
+        /// Its name.
+        name: String,
+        /// The error.
+        source: Box<kube::Error>,
+    },
+    /// What was decided on has changed meanwhile; the next pass decides anew.
+    #[error("{kind:?} {name} has changed meanwhile")]
+    Stale {
+        /// Kind of the object.
+        kind: Kind,
+        /// Its name.
+        name: String,
+    },
+    /// An object of this name exists and is not ours.
+    #[error(
+        "{kind:?} {name} exists and does not belong to this Database. Delete it, or rename the \
+         Database"
+    )]
+    NameConflict {
+        /// Kind of the object.
+        kind: Kind,
+        /// Its name.
+        name: String,
+    },
+    /// cert-manager gives no certificate.
+    #[error("spec.tls.issuerRef: {0}")]
+    Issuer(#[from] IssuerError),
+    /// Keys could not be made.
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    /// An object could not be put into words.
+    #[error("object: {0}")]
+    Object(#[from] serde_json::Error),
+}
+
+impl ApplyError {
+    /// What a person must know of it, when deciding again may not be enough.
+    pub fn trouble(&self) -> Option<Activity> {
+        let reason = match self {
+            Self::Stale { .. } => return None,
+            Self::NameConflict { .. } => Reason::NameConflict,
+            Self::Issuer(_) => Reason::CertificateNotIssued,
+            Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => Reason::WriteRejected,
+            Self::Api { .. } | Self::Pki(_) | Self::Object(_) => Reason::WriteFailed,
+        };
+        Some(stuck(reason, self.to_string()))
+    }
+
+    /// Whether the namespace is being deleted: nothing new is wanted in it.
+    pub fn is_terminating(&self) -> bool {
+        let Self::Api { source, .. } = self else {
+            return false;
+        };
+        let kube::Error::Api(status) = &**source else {
+            return false;
+        };
+        let mut causes = status.details.iter().flat_map(|details| &details.causes);
+        causes.any(|cause| cause.reason == "NamespaceTerminating")
+    }
+}
+
+/// Writes objects of one namespace.
+#[derive(Clone)]
+pub struct Writer {
+    client: Client,
+    platform: Shared<Platform>,
+}
+
+impl Writer {
+    /// A writer.
+    pub fn new(client: Client, platform: Shared<Platform>) -> Self {
+        Self { client, platform }
+    }
+
+    fn api<K>(&self, namespace: &str, kind: Kind) -> Api<K>
+    where
+        K: Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>,
+    {
+        let resource = kind.resource();
+        if kind.is_namespaced() {
+            Api::namespaced_with(self.client.clone(), namespace, &resource)
+        } else {
+            Api::all_with(self.client.clone(), &resource)
+        }
+    }
+
+    /// Carries out one write for `database`.
+    pub async fn write(&self, database: &Database, write: &Write) -> Result<(), ApplyError> {
+        let key = Key::of(database);
+        match write {
+            Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
+            Write::Keyring { target, order } => self.keyring(database, target, order).await,
+            Write::Succession(succession) => self.succeed(database, succession).await,
+            Write::Create(object) => self.create(database, object).await,
+            Write::Apply(object) => {
+                self.merge(&key, object.kind, &object.name, &object.body)
+                    .await
+            }
+            Write::Patch { target, patch } if target.kind == Kind::Database => {
+                // Its status was written since it was observed, by ourselves.
+                let target = Target::of(Kind::Database, database);
+                self.patch(database, &target, patch).await
+            }
+            Write::Patch { target, patch } => self.patch(database, target, patch).await,
+            Write::Resize { target, resources } => self.resize(&key, target, resources).await,
+            Write::Delete { target, why } => self.delete(database, target, why).await,
+        }
+    }
+
+    /// A step that needs an issuer is done in several passes: the key is stored, the issuer asked, its answer taken.
+    async fn keyring(
+        &self,
+        database: &Database,
+        target: &Target,
+        order: &Order,
+    ) -> Result<(), ApplyError> {
+        let key = Key::of(database);
+        let (request, signed) = match (order.signer(), &order.requested_key) {
+            (None, _) => (None, None),
+            (Some(_), None) => {
+                let new = rcgen::KeyPair::generate()
+                    .map_err(PkiError::from)?
+                    .serialize_pem();
+                let patch = json!({"data": {Keyring::REQUESTED_KEY: BASE64.encode(new)}});
+                return self.patch(database, target, &patch).await;
+            }
+            (Some(issuer), Some(own)) => {
+                let request =
+                    Request::new(self.client.clone(), database, issuer, (own, &order.terms));
+                let request = request.map_err(PkiError::from)?;
+                let Some(signed) = request.answer(&self.platform).await? else {
+                    return Ok(());
+                };
+                (Some(request), Some(signed))
+            }
+        };
+        let keyring = order.carry_out(&Own(key.to_string()), signed.as_ref())?;
+        tracing::info!(database = %key, step = ?order.step, "keys for TLS");
+        let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
+        let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
+        self.patch(database, target, &patch).await?;
+        if let Some(request) = request {
+            request.withdraw().await?;
+        }
+        Ok(())
+    }
+
+    /// Patches an object in the namespace that it names itself.
+    pub(crate) async fn apply_elsewhere(&self, object: &Object) -> Result<(), ApplyError> {
+        let namespace = object.body["metadata"]["namespace"]
+            .as_str()
+            .unwrap_or_default();
+        let key = Key {
+            namespace: namespace.to_owned(),
+            name: object.name.clone(),
+        };
+        self.merge(&key, object.kind, &object.name, &object.body)
+            .await
+    }
+
+    async fn create(&self, database: &Database, object: &Object) -> Result<(), ApplyError> {
+        let key = &Key::of(database);
+        let mut body: DynamicObject = serde_json::from_value(object.body.clone())?;
+        // Pods receive their metadata with the other pod defaults.
+        if object.kind != Kind::Pod {
+            let kind = object.kind.resource().kind;
+            self.platform
+                .add_metadata(&mut body.metadata, &kind, Some(database));
+        }
+        let parameters = PostParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PostParams::default()
+        };
+        match self
+            .api(&key.namespace, object.kind)
+            .create(&parameters, &body)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(error) if code(&error) == Some(409) => self.explain_conflict(key, object).await,
+            Err(source) => Err(failed("create", object.kind, &object.name, source)),
+        }
+    }
+
+    /// A create met an object: ours, which a cache did not show yet, or somebody else's.
+    async fn explain_conflict(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {
+        let live = self.get(&key.namespace, object.kind, &object.name).await?;
+        let wanted = object.body["metadata"]["labels"][labels::CLUSTER_UID].as_str();
+        let (kind, name) = (object.kind, object.name.clone());
+        match live {
+            Some(live) if live.labels().get(labels::CLUSTER_UID).map(String::as_str) == wanted => {
+                Err(ApplyError::Stale { kind, name })
+            }
+            Some(_) => Err(ApplyError::NameConflict { kind, name }),
+            None => Err(ApplyError::Stale { kind, name }),
+        }
+    }
+
+    async fn patch(
+        &self,
+        database: &Database,
+        target: &Target,
+        patch: &Value,
+    ) -> Result<(), ApplyError> {
+        let (key, mut patch) = (&Key::of(database), patch.clone());
+        if target.name == names::cluster_secret(&key.name) && patch["data"].is_object() {
+            let serial = credentials::serial(&self.secret(&key.namespace, &target.name).await?.0);
+            // Changes of an outdated copy would eventually make it look current.
+            if serial < database.status.as_ref().and_then(|it| it.secret_serial) {
+                let (kind, name) = (Kind::Secret, target.name.clone());
+                return Err(ApplyError::Stale { kind, name });
+            }
+            let next = serial.unwrap_or(0).saturating_add(1).to_string();
+            patch["data"][credentials::SERIAL] = json!(BASE64.encode(next));
+        }
+        patch["metadata"]["uid"] = json!(target.uid);
+        patch["metadata"]["resourceVersion"] = json!(target.resource_version);
+        self.merge(key, target.kind, &target.name, &patch).await
+    }
+
+    async fn resize(
+        &self,
+        key: &Key,
+        target: &Target,
+        resources: &Value,
+    ) -> Result<(), ApplyError> {
+        let parameters = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        let patch = json!({
+            "metadata": {"uid": target.uid, "resourceVersion": target.resource_version},
+            "spec": {"containers": [{"name": "engine", "resources": resources}]},
+        });
+        self.api::<Item<DynamicObject>>(&key.namespace, Kind::Pod)
+            .patch_subresource(
+                "resize",
+                &target.name,
+                &parameters,
+                &Patch::Strategic(patch),
+            )
+            .await
+            .map(drop)
+            .map_err(|error| conflict_or("resize", Kind::Pod, &target.name, error))
+    }
+
+    /// A merge patch replaces lists whole. Server-side apply would keep what others wrote into them.
+    async fn merge(
+        &self,
+        key: &Key,
+        kind: Kind,
+        name: &str,
+        patch: &Value,
+    ) -> Result<(), ApplyError> {
+        let parameters = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        self.api::<Item<DynamicObject>>(&key.namespace, kind)
+            .patch(name, &parameters, &Patch::Merge(patch))
+            .await
+            .map(drop)
+            .map_err(|error| conflict_or("patch", kind, name, error))
+    }
+
+    async fn delete(
+        &self,
+        database: &Database,
+        target: &Target,
+        why: &str,
+    ) -> Result<(), ApplyError> {
+        let namespace = database.namespace().unwrap_or_default();
+        let stale = |kind, name: &str| ApplyError::Stale {
+            kind,
+            name: name.to_owned(),
+        };
+        let Some(live) = self.get(&namespace, target.kind, &target.name).await? else {
+            return Ok(());
+        };
+        if live.uid().as_deref() != Some(&target.uid) {
+            return Err(stale(target.kind, &target.name));
+        }
+        // Last of all: another operator may have taken over, and somebody have set the spec back.
+        let owner = self
+            .get(&namespace, Kind::Database, &database.name_any())
+            .await?;
+        let is_same = owner.is_some_and(|owner| {
+            owner.uid() == database.uid() && owner.resource_version() == database.resource_version()
+        });
+        if !is_same {
+            return Err(stale(Kind::Database, &database.name_any()));
+        }
+        tracing::info!(database = database.name_any(), namespace, kind = ?target.kind, name = target.name, why, "delete");
+        let preconditions = Preconditions {
+            uid: live.uid(),
+            resource_version: live.resource_version(),
+        };
+        let parameters = DeleteParams::default().preconditions(preconditions);
+        match self
+            .api::<Item<DynamicObject>>(&namespace, target.kind)
+            .delete(&target.name, &parameters)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(error) if code(&error) == Some(404) => Ok(()),
+            Err(error) => Err(conflict_or("delete", target.kind, &target.name, error)),
+        }
+    }
+
+    async fn get(
+        &self,
+        namespace: &str,
+        kind: Kind,
+        name: &str,
+    ) -> Result<Option<Item<DynamicObject>>, ApplyError> {
+        self.api(namespace, kind)
+            .get_opt(name)
+            .await
+            .map_err(|source| failed("get", kind, name, source))
+    }
+
+    /// Makes the cluster's Secret, or adds entries to it. Present entries are never replaced.
+    async fn cluster_secret(
+        &self,
+        database: &Database,
+        order: &SecretOrder,
+    ) -> Result<(), ApplyError> {
+        let namespace = database.namespace().unwrap_or_default();
+        if order.is_new {
+            let mut data = encode(pki::fill(order, &BTreeMap::new())?);
+            data.extend(encode(order.inherited.clone()));
+            let object = build::cluster_secret(&namespace, &order.labels, &order.name, &data);
+            return self.create(database, &object).await;
+        }
+        let (live, present) = self.secret(&namespace, &order.name).await?;
+        let mut data = pki::fill(order, &present)?;
+        data.retain(|key, _| !present.contains_key(key));
+        let patch = json!({"data": encode(data)});
+        self.patch(database, &Target::of(Kind::Secret, &live), &patch)
+            .await
+    }
+
+    /// A Secret as it is now, and its entries.
+    async fn secret(&self, namespace: &str, name: &str) -> Result<(Secret, Entries), ApplyError> {
+        let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
+        let live = api.get(name).await;
+        let live = live.map_err(|source| failed("get", Kind::Secret, name, source))?;
+        let entries = live.data.iter().flatten();
+        let entries = entries
+            .map(|(key, value)| (key.clone(), value.0.clone()))
+            .collect();
+        Ok((live, entries))
+    }
+
+    /// Replaces the keys in the cluster's Secret, once a copy of it is seen to have them.
+    async fn succeed(
+        &self,
+        database: &Database,
+        succession: &Succession,
+    ) -> Result<(), ApplyError> {
+        let key = &Key::of(database);
+        let Succession {
+            name,
+            copy,
+            staged,
+            old,
+            new,
+        } = succession;
+        let (live, present) = self.secret(&key.namespace, name).await?;
+        let (staged, mut entries) = self.secret(&key.namespace, staged).await?;
+        if !belongs_to(&live, old) || !belongs_to(&staged, new) {
+            return Ok(());
+        }
+        let mut renamed = live.clone();
+        renamed.metadata.name = Some(copy.clone());
+        if let Some(object) = build::restored_secret(&renamed) {
+            match self.create(database, &object).await {
+                Ok(()) | Err(ApplyError::Stale { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.secret(&key.namespace, copy).await?.1 != present {
+            let (kind, name) = (Kind::Secret, copy.clone());
+            return Err(ApplyError::NameConflict { kind, name });
+        }
+        let mut data: BTreeMap<_, _> = present.keys().map(|key| (key.clone(), None)).collect();
+        entries.extend(staging::credentials(&live));
+        let entries = encode(entries).into_iter();
+        data.extend(entries.map(|(key, value)| (key, Some(value))));
+        let earlier = annotation(&live, labels::SUPERSEDED);
+        let aside = earlier.map_or(old.clone(), |earlier| format!("{earlier},{old}"));
+        let record = annotation(&staged, labels::BOOTSTRAPPED);
+        let annotations = json!({labels::BOOTSTRAPPED: record, labels::SUPERSEDED: aside});
+        let metadata = json!({"labels": {labels::CLUSTER_UID: new}, "annotations": annotations});
+        let patch = json!({"metadata": metadata, "data": data});
+        self.patch(database, &Target::of(Kind::Secret, &live), &patch)
+            .await
+    }
+}
+
+type Entries = BTreeMap<String, Vec<u8>>;
+
+fn encode(entries: Entries) -> BTreeMap<String, String> {
+    let entries = entries.into_iter();
+    entries
+        .map(|(key, value)| (key, BASE64.encode(value)))
+        .collect()
+}
+
+fn code(error: &kube::Error) -> Option<u16> {
+    match error {
+        kube::Error::Api(status) => Some(status.code),
+        _ => None,
+    }
+}
+
+fn failed(verb: &'static str, kind: Kind, name: &str, source: kube::Error) -> ApplyError {
+    ApplyError::Api {
+        verb,
+        kind,
+        name: name.to_owned(),
+        source: Box::new(source),
+    }
+}
+
+fn conflict_or(verb: &'static str, kind: Kind, name: &str, error: kube::Error) -> ApplyError {
+    match code(&error) {
+        Some(409 | 404) => ApplyError::Stale {
+            kind,
+            name: name.to_owned(),
+        },
+        _ => failed(verb, kind, name, error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_api_server_refuses_is_told_in_its_own_words() {
+        let status = kube::core::Status::failure("exceeded quota: small", "Forbidden");
+        let source = kube::Error::Api(status.with_code(403).boxed());
+        let refused = failed("create", Kind::Pod, "orders-0", source);
+        assert_eq!(
+            refused.trouble().unwrap().message,
+            "create Pod orders-0: exceeded quota: small"
+        );
+    }
+}

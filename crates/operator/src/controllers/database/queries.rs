@@ -1,0 +1,461 @@
+//! What a plan must know before it can be made, of members mostly: asked in the same reconcile, reads only.
+
+use std::time::Duration;
+
+use backlot_api::FIELD_MANAGER;
+use backlot_api::Reason;
+use backlot_api::database::Placement;
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate::Validation;
+use backlot_core::model::snapshot::{Observed, PodUpdate, Question, Snapshot};
+use backlot_core::operation::Request;
+use backlot_core::planning::build::Kind;
+use backlot_core::planning::plan::{Plan, working};
+use backlot_core::planning::volume_locality;
+use backlot_kubeio::cache::Key;
+use backlot_kubeio::errors::describe;
+use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::request::CallReason;
+use backlot_standard::verb::Verb;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::api::{Api, DynamicObject, ListParams, PostParams};
+use kube::{Client, ResourceExt};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+
+use crate::agent_client::agents::Agents;
+use crate::agent_client::connection::CallError;
+use crate::controllers::database::next_pod;
+use crate::controllers::database::resource_quota;
+use crate::runtime::context::Operator;
+
+/// Rounds of questions for one plan.
+const ROUNDS: usize = 6;
+
+/// Plans, with the answers of members to what the plan wants to know.
+pub(crate) async fn plan<A: Agents>(
+    operator: &Operator<A>,
+    key: &Key,
+    snapshot: &mut Snapshot,
+    validation: &Validation,
+) -> Plan {
+    let mut plan = reconcile::plan(snapshot, validation);
+    for _ in 0..ROUNDS {
+        if plan.questions.is_empty() {
+            break;
+        }
+        for question in &plan.questions {
+            ask(operator, key, snapshot, question, operator.replace_after).await;
+        }
+        plan = reconcile::plan(snapshot, validation);
+    }
+    let homes = &snapshot.answers.homes;
+    operator.memory(key, |memory| {
+        memory
+            .stranded
+            .retain(|volume, _| homes.contains_key(volume));
+    });
+    if let Some(Question::Membership { member } | Question::CanDisrupt { member, .. }) =
+        plan.questions.first()
+    {
+        let message = format!("{member} is asked, and has not answered yet");
+        plan.activities
+            .push(working(Reason::WaitingForMembers, message));
+    }
+    plan
+}
+
+/// Whether a volume has been without a node for so long. A node whose object was deleted may be registered again, as
+/// after it was installed anew: its volumes are given up only when it stays away.
+fn is_given_up<A>(operator: &Operator<A>, key: &Key, volume: &str, patience: Duration) -> bool {
+    operator.memory(key, |memory| {
+        let since = memory.stranded.entry(volume.to_owned());
+        since.or_insert_with(Instant::now).elapsed() >= patience
+    })
+}
+
+/// Asks a question; lost nodes are waited for with `patience`.
+pub(crate) async fn ask<A: Agents>(
+    operator: &Operator<A>,
+    key: &Key,
+    snapshot: &mut Snapshot,
+    question: &Question,
+    patience: Duration,
+) {
+    match question {
+        Question::Membership { member } => {
+            let (verb, params) = (Verb::Membership, Map::new());
+            let answer = call(operator, key, snapshot, member, verb, params).await;
+            let answer = answer.map(|answer| (member.clone(), answer));
+            snapshot.answers.memberships.extend(answer);
+        }
+        Question::CanDisrupt { member, subject } => {
+            let mut params = Map::new();
+            params.insert("members".to_owned(), json!([subject]));
+            params.insert("kind".to_owned(), Value::from("restart"));
+            let answer = call(operator, key, snapshot, member, Verb::CanDisrupt, params).await;
+            let answer = answer.map(|answer| (subject.clone(), answer));
+            snapshot.answers.disruptions.extend(answer);
+        }
+        Question::Pod {
+            member,
+            body,
+            update,
+        } => {
+            let placement = &snapshot.database.spec.placement;
+            let check = try_pod(&operator.client, &key.namespace, body, *update, placement);
+            // Its state would be part of that of every reconcile.
+            let answer = Box::pin(check).await;
+            snapshot.answers.pods.insert(member.clone(), answer);
+        }
+        Question::Claim { name } => {
+            let claims: Api<PersistentVolumeClaim> =
+                Api::namespaced(operator.client.clone(), &key.namespace);
+            let answer = match claims.get_metadata_opt(name).await {
+                Ok(Some(_)) => Observed::Known(()),
+                Ok(None) => Observed::Absent,
+                Err(error) => Observed::Unknown(describe(&error)),
+            };
+            snapshot.answers.claims.insert(name.clone(), answer);
+        }
+        Question::Home { volume } => {
+            let answer = match has_home(&operator.client, volume).await {
+                Ok(true) => {
+                    operator.memory(key, |memory| memory.stranded.remove(volume));
+                    Observed::Known(())
+                }
+                Ok(false) if is_given_up(operator, key, volume, patience) => Observed::Absent,
+                Ok(false) => Observed::Known(()),
+                Err(error) => Observed::Unknown(describe(&error)),
+            };
+            snapshot.answers.homes.insert(volume.clone(), answer);
+        }
+        Question::Reach { volume, selector } => {
+            let answer = match is_reached(&operator.client, volume, selector).await {
+                Ok(true) => Observed::Known(()),
+                Ok(false) => Observed::Absent,
+                Err(error) => Observed::Unknown(describe(&error)),
+            };
+            snapshot.answers.reaches.insert(volume.clone(), answer);
+        }
+        Question::Zone { node } => {
+            let label = snapshot.database.spec.placement.zone_label();
+            let answer = zone_of(&operator.client, node, label).await;
+            snapshot.answers.zones.insert(node.clone(), answer);
+        }
+    }
+}
+
+/// Whether a member's next pod would be admitted, and could start.
+async fn try_pod(
+    client: &Client,
+    namespace: &str,
+    body: &str,
+    update: PodUpdate,
+    placement: &Placement,
+) -> Observed<()> {
+    let admitted = dry_run(client, namespace, body).await;
+    let (Observed::Known(()), Ok(mut pod)) = (&admitted, serde_json::from_str(body)) else {
+        return admitted;
+    };
+    let blocker = async {
+        // Unlike the selector of the spec, the default selector yields to existing volumes.
+        if placement.node_selector.is_empty() {
+            for claim in next_pod::claims(&pod) {
+                keep_pod_with_claim(client, &mut pod, &claim).await?;
+            }
+        }
+        next_pod::blocker(client, namespace, &pod, update).await
+    };
+    match blocker.await {
+        Ok(blocker) => blocker.map_or(admitted, Observed::Unknown),
+        Err(error) => Observed::Unknown(describe(&error)),
+    }
+}
+
+/// Whether Kubernetes takes a pod in the place of one of the same name: that there is one is said last, when nothing
+/// else speaks against it.
+async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
+    let pods: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), namespace, &Kind::Pod.resource());
+    let parameters = PostParams {
+        dry_run: true,
+        field_manager: Some(FIELD_MANAGER.to_owned()),
+    };
+    let pod: DynamicObject = match serde_json::from_str(body) {
+        Ok(pod) => pod,
+        Err(error) => return Observed::Unknown(describe(&error)),
+    };
+    let status = match pods.create(&parameters, &pod).await {
+        Ok(_) => return Observed::Known(()),
+        Err(kube::Error::Api(status)) => status,
+        Err(error) => return Observed::Unknown(describe(&error)),
+    };
+    let (code, why) = (status.code, &status.message);
+    // The latter is said of admission hooks that would have to be asked in earnest.
+    if code == 409 || why.contains("does not support dry run") {
+        return Observed::Known(());
+    }
+    if why.contains("exceeded quota")
+        && let Ok(Some(present)) = pods.get_opt(&pod.name_any()).await
+        && resource_quota::has_room_in_place_of(&present.data["spec"], why)
+    {
+        return Observed::Known(());
+    }
+    if code == 429 || code >= 500 {
+        return Observed::Unknown(format!("whether its next pod is taken is not known: {why}"));
+    }
+    Observed::Unknown(format!("Kubernetes refuses its next pod: {why}"))
+}
+
+/// The zone of a node, by this label.
+async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    let named = ListParams::default().fields(&format!("metadata.name={node}"));
+    match nodes.list_metadata(&named).await {
+        Ok(found) => found.iter().next().map_or(Observed::Absent, |node| {
+            let zone = node.labels().get(label);
+            Observed::Known(zone.cloned().unwrap_or_default())
+        }),
+        Err(error) => Observed::Unknown(describe(&error)),
+    }
+}
+
+/// Whether a node is left that may have a volume, and is not gone for good.
+async fn has_home(client: &Client, volume: &str) -> Result<bool, kube::Error> {
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    let nodes: Api<Node> = Api::all(client.clone());
+    let Some(selectors) = volume_locality::selectors(&volumes.get(volume).await?) else {
+        return Ok(true);
+    };
+    for selector in selectors {
+        let found = nodes.list(&ListParams::default().labels(&selector)).await?;
+        if found
+            .iter()
+            .any(|node| !volume_locality::is_out_of_service(node))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a node with these labels can have a volume.
+async fn is_reached(client: &Client, volume: &str, labels: &str) -> Result<bool, kube::Error> {
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    let nodes: Api<Node> = Api::all(client.clone());
+    let Some(selectors) = volume_locality::selectors_with(&volumes.get(volume).await?, labels)
+    else {
+        return Ok(true);
+    };
+    for selector in selectors {
+        let found = nodes
+            .list_metadata(&ListParams::default().labels(&selector))
+            .await?;
+        if !found.items.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Removes a pod's default node selector if no selected node can mount `claim`.
+pub(crate) async fn keep_pod_with_claim(
+    client: &Client,
+    pod: &mut Pod,
+    claim: &str,
+) -> kube::Result<()> {
+    let namespace = pod.namespace().unwrap_or_default();
+    let selector = pod
+        .spec
+        .as_mut()
+        .and_then(|spec| spec.node_selector.as_mut());
+    if let Some(selector) = selector.filter(|it| !it.is_empty())
+        && let Some(volume) = next_pod::bound_volume(client, &namespace, claim).await?
+        && !is_reached(client, &volume, &volume_locality::label_selector(selector)).await?
+    {
+        selector.clear();
+    }
+    Ok(())
+}
+
+/// The output of a verb that only reads; nothing while it is not there yet.
+async fn call<A: Agents, T: DeserializeOwned>(
+    operator: &Operator<A>,
+    key: &Key,
+    snapshot: &Snapshot,
+    member: &str,
+    verb: Verb,
+    params: Map<String, Value>,
+) -> Option<Observed<T>> {
+    let asked = Request {
+        id: None,
+        member: member.to_owned(),
+        verb,
+        subject: None,
+        reason: CallReason::Poll,
+        params,
+    };
+    let answer = request(operator, key, snapshot, &asked).await?;
+    Some(match answer {
+        Ok(output) => {
+            let output = output.map(serde_json::from_value);
+            output.and_then(Result::ok).map_or_else(
+                || Observed::Unknown(format!("{} of {member} gave no output", verb.name())),
+                Observed::Known,
+            )
+        }
+        Err(why) => Observed::Unknown(why),
+    })
+}
+
+/// Asks a member for a verb that it carries out at once: its output, or why it did not; nothing while the answer
+/// is not there yet.
+pub(crate) async fn request<A: Agents>(
+    operator: &Operator<A>,
+    key: &Key,
+    snapshot: &Snapshot,
+    asked: &Request,
+) -> Option<Result<Option<Value>, String>> {
+    let Request { member, verb, .. } = asked;
+    let status = snapshot.agents.get(member).and_then(Observed::known);
+    let held = status.and_then(|status| status.view_generation);
+    let now = Timestamp::now().as_nanosecond();
+    let request = OperationRequest {
+        id: (asked.id.clone()).unwrap_or_else(|| format!("{}/{member}/{now}", verb.name())),
+        operator_epoch: snapshot.operator.epoch,
+        view_generation: held.unwrap_or(0),
+        act: Act::Verb(*verb),
+        reason: asked.reason,
+        subject: asked.subject.clone(),
+        via: None,
+        params: asked.params.clone(),
+    };
+    match operator.agents.operate(key, member, &request).await {
+        Ok(report) if report.state == OperationState::Done && report.result.blockers.is_empty() => {
+            Some(Ok(report.result.output))
+        }
+        Ok(report) if asked.id.is_some() && report.state == OperationState::Running => None,
+        Ok(report) => Some(Err(no_answer(member, *verb, report))),
+        Err(CallError::Late) => None,
+        Err(error) => {
+            operator.seen_epoch.raise(error.seen_epoch());
+            Some(Err(error.to_string()))
+        }
+    }
+}
+
+/// Why a verb did not answer, in words.
+fn no_answer(member: &str, verb: Verb, report: OperationReport) -> String {
+    let blockers = report.result.blockers.iter();
+    let blockers: Vec<_> = blockers
+        .map(|it| {
+            format!("{}: {}. {}", it.object, it.reason, it.hint)
+                .trim_end()
+                .to_owned()
+        })
+        .collect();
+    match (report.result.error, blockers.is_empty()) {
+        (_, false) => blockers.join("; "),
+        (Some(error), true) => format!("{} on {member}: {}", verb.name(), error.message),
+        (None, true) => format!("{} on {member} gave no reason", verb.name()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backlot_testkit::api_server::ApiServer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pod_is_tried_beside_the_one_that_it_replaces() {
+        let server = ApiServer::new();
+        server.create_namespace("shop");
+        let pod = |spec: Value, name: &str| json!({"metadata": {"name": name, "namespace": "shop"}, "spec": spec});
+        let good = pod(
+            json!({"containers": [{"name": "engine", "image": "acme"}]}),
+            "db-0",
+        );
+        let client = server.client();
+        let asked = |pod: &Value| {
+            let (client, body) = (client.clone(), pod.to_string());
+            async move {
+                try_pod(
+                    &client,
+                    "shop",
+                    &body,
+                    PodUpdate::Replace,
+                    &Placement::default(),
+                )
+                .await
+            }
+        };
+        assert_eq!(asked(&good).await, Observed::Known(()));
+        server.plant::<Pod>(good.clone());
+        assert_eq!(asked(&good).await, Observed::Known(()));
+        let Observed::Unknown(why) = asked(&pod(json!({}), "no name")).await else {
+            panic!("a pod of an impossible name is taken");
+        };
+        assert!(
+            why.starts_with("Kubernetes refuses its next pod: "),
+            "{why}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_node_selector_does_not_separate_a_mover_from_the_stores_volume() {
+        let server = ApiServer::new();
+        server.create_namespace("system");
+        let metadata = json!({"name": "store", "namespace": "system"});
+        let zone = json!({"key": "zone", "operator": "In", "values": ["a"]});
+        let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}});
+        server.plant::<PersistentVolume>(
+            json!({"metadata": {"name": "disk"}, "spec": {"nodeAffinity": affinity}}),
+        );
+        server.plant::<PersistentVolumeClaim>(
+            json!({"metadata": metadata, "spec": {"volumeName": "disk"}}),
+        );
+        server.plant::<Node>(
+            json!({"metadata": {"name": "a", "labels": {"zone": "a", "pool": "old"}}}),
+        );
+        for (pool, is_kept) in [("old", true), ("new", false)] {
+            let pod = json!({"metadata": metadata, "spec": {"nodeSelector": {"pool": pool}}});
+            let mut pod = serde_json::from_value(pod).unwrap();
+            keep_pod_with_claim(&server.client(), &mut pod, "store")
+                .await
+                .unwrap();
+            assert_eq!(json!(pod)["spec"]["nodeSelector"]["pool"] == pool, is_kept);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_volume_loses_its_home_with_the_last_node_that_may_have_it() {
+        let server = ApiServer::new();
+        let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a", "b"]});
+        let terms = json!([{"matchExpressions": [host]}]);
+        server.plant::<PersistentVolume>(json!({"metadata": {"name": "disk"}, "spec": {
+            "capacity": {"storage": "1Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": "/disk"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+        }}));
+        let client = server.client();
+        let node = |name: &str, taints: Value| {
+            let labels = json!({"kubernetes.io/hostname": name});
+            let object =
+                json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": taints}});
+            server.plant::<Node>(object);
+        };
+        node("c", json!([]));
+        assert!(!has_home(&client, "disk").await.unwrap());
+        let gone = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
+        node("a", gone);
+        assert!(!has_home(&client, "disk").await.unwrap());
+        node("b", json!([]));
+        assert!(has_home(&client, "disk").await.unwrap());
+        assert!(has_home(&client, "no such disk").await.is_err());
+    }
+}

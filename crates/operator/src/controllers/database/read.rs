@@ -1,0 +1,174 @@
+//! The first stage of a reconcile: what is observed of one Database becomes a snapshot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backlot_api::{Database, Shared, labels};
+use backlot_core::class::{self, Recorded};
+use backlot_core::model::names;
+use backlot_core::model::snapshot::{Answers, Counterpart, Objects, Snapshot, belongs_to, label};
+use backlot_core::records::staging;
+use backlot_kubeio::cache::{Cache, FirstList, Key};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+
+use crate::agent_client::agents::{Access, Agents};
+use crate::runtime::caches::Caches;
+use crate::runtime::context::Operator;
+
+/// Images of one Database that are looked at again.
+const MOST_LOST: usize = 8;
+
+impl Caches {
+    /// The other Database of an in-place restore.
+    fn counterpart(&self, database: &Database) -> Option<Counterpart> {
+        let key = |name| Key {
+            name,
+            ..Key::of(database)
+        };
+        let name = staging::target(database).map_or_else(|| staging::name(database), str::to_owned);
+        let other = self.databases.get(&key(name.clone()))?;
+        (staging::is_pair(database, &other) || staging::is_pair(&other, database)).then(|| {
+            Counterpart {
+                secret: self
+                    .secrets
+                    .group(&key(name.clone()))
+                    .into_iter()
+                    .find(|it| it.name_any() == names::cluster_secret(&name))
+                    .map(Shared::from),
+                claims: self
+                    .claims_of(&key(name))
+                    .into_iter()
+                    .map(Shared::from)
+                    .collect(),
+                database: other.into(),
+            }
+        })
+    }
+
+    fn objects(&self, key: &Key) -> Objects {
+        fn of<K: kube::Resource + Clone>(cache: &Cache<K>, key: &Key) -> Vec<Shared<K>> {
+            cache.group(key).into_iter().map(Shared::from).collect()
+        }
+        let secrets = of(&self.secrets, key);
+        let secret = |name: &str| {
+            let mut secrets = secrets.iter();
+            secrets.find(|secret| secret.name_any() == name).cloned()
+        };
+        let claims = self.claims_of(key).into_iter();
+        let claims: Vec<Shared<PersistentVolumeClaim>> = claims.map(Shared::from).collect();
+        let bound = claims
+            .iter()
+            .filter_map(|claim| claim.spec.as_ref()?.volume_name.clone());
+        let volumes = bound.filter_map(|name| {
+            let volume = self.volumes.get(&Key::global(&name))?;
+            Some((name, volume.into()))
+        });
+        let services = of(&self.services, key);
+        if services
+            .iter()
+            .any(|it| it.annotations().contains_key(labels::GATEWAY))
+        {
+            self.tls_routes_needed.notify_one();
+        }
+        // Where they cannot be listed there are none of ours, and a write says why.
+        let lists = ["", &key.namespace].map(|scope| self.tls_routes.first_list(scope));
+        let has_routes = lists.contains(&FirstList::Arrived) || lists.contains(&FirstList::Refused);
+        let account_bindings = secrets
+            .iter()
+            .filter(|secret| secret.name_any().ends_with(names::ACCOUNT_ENDING));
+        Objects {
+            account_bindings: account_bindings.cloned().collect(),
+            tls_routes: has_routes.then(|| of(&self.tls_routes, key)),
+            secret: secret(&names::cluster_secret(&key.name)),
+            binding: secret(&names::binding_secret(&key.name)),
+            services,
+            slices: of(&self.slices, key),
+            budgets: of(&self.budgets, key),
+            pods: of(&self.pods, key),
+            volumes: volumes.collect(),
+            policies: of(&self.policies, key),
+            deleted_secret: self.deleted_secret(key).map(Shared::from),
+            claims,
+            ..Objects::default()
+        }
+    }
+}
+
+impl<A: Agents> Operator<A> {
+    /// The snapshot of one Database; `None` when it does not exist. Also points the agents' watches
+    /// at its members.
+    pub fn snapshot(&self, key: &Key, epoch: u64) -> Option<Snapshot> {
+        let database = (*self.caches.databases.get(key)?).clone();
+        // The counterpart is read first, so that a claim that is being transferred is seen at least once.
+        let objects = Objects {
+            counterpart: self.caches.counterpart(&database),
+            ..self.caches.objects(key)
+        };
+        if let Some(access) = access(&objects) {
+            self.agents.follow(key, &access);
+        }
+        let reports = objects
+            .pods
+            .iter()
+            .map(|pod| (pod.name_any(), self.agents.observe(key, &pod.name_any())));
+        let recorded = Recorded::of(&database, objects.secret.as_deref());
+        let class = self.caches.class_of(&database);
+        let find = |pinned: &str| self.caches.image(pinned);
+        let (image, images) = class::images_of(&database, &recorded, class.as_deref(), find);
+        if epoch > 0 {
+            // Only the leader has images looked at.
+            let lost = recorded.images.into_iter();
+            self.note_lost(&database, lost.filter(|image| !images.contains_key(image)));
+        }
+        Some(Snapshot {
+            now: Timestamp::now(),
+            agents: reports.collect::<BTreeMap<_, _>>(),
+            class: class.map(Shared::from),
+            image,
+            images,
+            database,
+            objects,
+            answers: Answers::default(),
+            operator: self.facts(epoch),
+        })
+    }
+
+    /// Who writes Secrets writes any image into the record of a cluster: only what the operator itself
+    /// recorded in status, or what is where the class has its images, is looked at again.
+    fn note_lost(&self, database: &Database, images: impl Iterator<Item = String>) {
+        let own = Recorded::of(database, None).images;
+        let class = self.caches.class_of(database);
+        let is_trusted = |image: &String| {
+            let mut class = class.iter();
+            own.contains(image) || class.any(|class| class::has_repository_of(class, image))
+        };
+        let lost: BTreeSet<_> = images.filter(is_trusted).take(MOST_LOST).collect();
+        let key = Key::of(database);
+        self.lost_images.send_if_modified(|known| {
+            let before = known.get(&key).map(|(_, images)| images);
+            let is_news = before.map_or(!lost.is_empty(), |before| *before != lost);
+            if is_news {
+                known.insert(key, (database.spec.class_name.clone(), lost));
+            }
+            is_news
+        });
+    }
+}
+
+/// How to reach the members. Only pods of the Secret's own cluster are members.
+fn access(objects: &Objects) -> Option<Access> {
+    let secret = objects.secret.clone()?;
+    let cluster_uid = label(&secret, labels::CLUSTER_UID)?.to_owned();
+    let members = objects
+        .pods
+        .iter()
+        .filter(|pod| belongs_to(*pod, &cluster_uid))
+        .filter_map(|pod| Some((pod.name_any(), pod.status.as_ref()?.pod_ip.clone()?)))
+        .collect();
+    Some(Access {
+        cluster_uid,
+        secret,
+        members,
+    })
+}

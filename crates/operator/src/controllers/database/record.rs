@@ -1,0 +1,111 @@
+//! Nothing is done before it is recorded. A plan becomes [`Recorded`] by writing its records to the
+//! Database's status, and only a recorded plan can be carried out: an operator that dies in between
+//! is followed by one that knows what was decided.
+
+use backlot_api::Database;
+use backlot_core::planning::plan::Plan;
+use backlot_kubeio::cache::Key;
+use kube::Client;
+use kube::api::{Api, PostParams};
+
+use crate::runtime::caches::is_same_to_decisions;
+
+/// A plan whose records are stored.
+pub(crate) struct Recorded {
+    plan: Plan,
+    database: Database,
+}
+
+impl Recorded {
+    /// The plan.
+    pub(crate) fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// The Database as the API server has it now.
+    pub(crate) fn database(&self) -> &Database {
+        &self.database
+    }
+}
+
+/// Whether the status of `decided` need not be written at once: no decision reads what differs from
+/// what is `stored`, and people read the same of whether the Database is ready, available or at work.
+pub(crate) fn can_wait(stored: &Database, decided: &Database) -> bool {
+    let states = |database: &Database| -> Vec<_> {
+        let status = database.status.iter();
+        let conditions = status.flat_map(|status| &status.conditions);
+        let told = conditions.filter(|condition| condition.type_ != "Degraded");
+        told.map(|condition| (condition.type_.clone(), condition.status.clone()))
+            .collect()
+    };
+    is_same_to_decisions(stored, decided) && states(stored) == states(decided)
+}
+
+/// Writes the status of `decided` when it differs from what is `stored`. The API server refuses when
+/// anybody changed the Database meanwhile.
+pub(crate) async fn record(
+    client: &Client,
+    stored: &Database,
+    decided: &Database,
+    plan: Plan,
+) -> Result<Recorded, Box<kube::Error>> {
+    if stored.status == decided.status {
+        let database = stored.clone();
+        return Ok(Recorded { plan, database });
+    }
+    let key = Key::of(decided);
+    let api: Api<Database> = Api::namespaced(client.clone(), &key.namespace);
+    let database = api
+        .replace_status(&key.name, &PostParams::default(), decided)
+        .await?;
+    Ok(Recorded { plan, database })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_texts_can_wait() {
+        let database = |parts: Value| -> Database {
+            let mut status = json!({"observedGeneration": 1, "summary": "x", "readyMembers": 1});
+            let parts = parts.as_object().unwrap().clone();
+            status.as_object_mut().unwrap().extend(parts);
+            let (metadata, spec) = (json!({"name": "orders"}), json!({"className": "acme"}));
+            let kind = ("backlot.dev/v1beta1", "Database");
+            let database = json!({"apiVersion": kind.0, "kind": kind.1, "metadata": metadata, "spec": spec, "status": status});
+            serde_json::from_value(database).unwrap()
+        };
+        let condition = |kind: &str, status: &str, message: &str| {
+            let time = "2026-01-01T00:00:00Z";
+            json!([{"type": kind, "status": status, "reason": "R", "message": message, "lastTransitionTime": time}])
+        };
+        for (before, after, expected) in [
+            (json!({}), json!({"summary": "y", "readyMembers": 2}), true),
+            (json!({}), json!({"observedGeneration": 2}), false),
+            (
+                json!({"conditions": condition("Ready", "False", "a")}),
+                json!({"conditions": condition("Ready", "False", "b")}),
+                true,
+            ),
+            (
+                json!({"conditions": condition("Ready", "False", "a")}),
+                json!({"conditions": condition("Ready", "True", "a")}),
+                false,
+            ),
+            (
+                json!({"conditions": condition("Degraded", "False", "a")}),
+                json!({"conditions": condition("Degraded", "True", "a")}),
+                true,
+            ),
+        ] {
+            assert_eq!(
+                can_wait(&database(before), &database(after.clone())),
+                expected,
+                "{after}"
+            );
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! Has an issuer of cert-manager sign a certificate, by a `CertificateRequest` (ADR 23): the key stays in the cluster's Secret, and
+//! when to renew and whom to trust is decided as for the operator's own authority.
+//!
+//! Invariant: only a certificate for our key and all our names is taken.
+
+use backlot_api::database::IssuerRef;
+use backlot_api::{Database, labels};
+use backlot_core::model::platform::Platform;
+use backlot_core::records::keyring::{Pair, Signed, Terms};
+use backlot_kubeio::errors::describe;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use jiff::{SignedDuration, Timestamp};
+use kube::api::{Api, DeleteParams, DynamicObject, PostParams};
+use kube::core::{ApiResource, GroupVersionKind};
+use kube::{Client, Resource as _, ResourceExt as _};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::Pem;
+
+/// Why cert-manager provided no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum IssuerError {
+    /// The issuer has refused the request, or has not answered it.
+    #[error("{0}")]
+    NotSigned(String),
+    /// A request to the API of cert-manager failed.
+    #[error("{}", explain(.0))]
+    Api(#[source] Box<kube::Error>),
+}
+
+/// So long an issuer may take before anybody is told.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+/// cert-manager answers a request once; one that it has refused is made anew after this time.
+const AGAIN: SignedDuration = SignedDuration::from_mins(10);
+
+/// A request for one key and one set of terms.
+pub(crate) struct Request<'a> {
+    api: Api<DynamicObject>,
+    name: String,
+    key: KeyPair,
+    names: Vec<String>,
+    issuer: &'a IssuerRef,
+    spec: Value,
+    database: &'a Database,
+}
+
+impl<'a> Request<'a> {
+    /// The request that these are for; `key` is in PEM.
+    pub(crate) fn new(
+        client: Client,
+        database: &'a Database,
+        issuer: &'a IssuerRef,
+        (key, terms): (&str, &Terms),
+    ) -> Result<Self, rcgen::Error> {
+        // Others trust an issuer, too: the Database `bank` in the namespace `com` must not get it to sign `bank.com`.
+        let mut names = terms.names.clone();
+        names.retain(|it| it.matches('.').count() > 1);
+        let (key, mut params) = (
+            KeyPair::from_pem(key)?,
+            CertificateParams::new(names.clone())?,
+        );
+        params.distinguished_name = DistinguishedName::new();
+        // Issuers want one of the names there, and it has 64 characters at most (RFC 5280, A.1).
+        if let Some(name) = names
+            .iter()
+            .find(|it| it.len() <= 64 && !it.starts_with('*'))
+        {
+            params.distinguished_name.push(DnType::CommonName, name);
+        }
+        let duration = format!("{}s", terms.duration.as_secs());
+        let identity =
+            Sha256::digest(json!([key.der_bytes(), names, issuer, duration]).to_string());
+        let spec = json!({
+            "request": BASE64.encode(params.serialize_request(&key)?.pem()?),
+            "issuerRef": issuer,
+            "duration": duration,
+            "usages": ["digital signature", "server auth"],
+        });
+        let kind = GroupVersionKind::gvk("cert-manager.io", "v1", "CertificateRequest");
+        let namespace = database.namespace().unwrap_or_default();
+        Ok(Self {
+            api: Api::namespaced_with(client, &namespace, &ApiResource::from_gvk(&kind)),
+            name: format!("{}-{identity:.10x}", database.name_any()),
+            key,
+            names,
+            issuer,
+            spec,
+            database,
+        })
+    }
+
+    /// The certificate, once it is there; asks for it if nobody has. An error says what is wrong and what to do.
+    pub(crate) async fn answer(&self, platform: &Platform) -> Result<Option<Signed>, IssuerError> {
+        let live = self.api.get_opt(&self.name).await.map_err(unusable)?;
+        let Some(live) = live else {
+            return self.make(platform).await.map(|()| None).map_err(unusable);
+        };
+        let (status, issuer, name) = (&live.data["status"], self.issuer, &self.name);
+        let made = live.creation_timestamp();
+        let age = made
+            .map(|it| Timestamp::now().duration_since(it.0))
+            .unwrap_or_default();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        let said = conditions
+            .find(|it| it["type"] == "Ready")
+            .unwrap_or(&Value::Null);
+        let words = said["message"].as_str();
+        let why = match said["reason"].as_str() {
+            _ if live.data["spec"]["issuerRef"] != self.spec["issuerRef"] => {
+                "somebody has made this request for another issuer".to_owned()
+            }
+            Some("Issued") => match self.read(status) {
+                Ok(signed) => return Ok(Some(signed)),
+                Err(why) => why,
+            },
+            Some("Failed" | "Denied") => words.unwrap_or_default().to_owned(),
+            _ if age < PATIENCE => return Ok(None),
+            _ => {
+                let why = words.unwrap_or("nobody has approved it, or cert-manager does not run");
+                return Err(IssuerError::NotSigned(format!(
+                    "{issuer} has not signed CertificateRequest {name}: {why}"
+                )));
+            }
+        };
+        if age > AGAIN {
+            self.withdraw().await?;
+        }
+        Err(IssuerError::NotSigned(format!(
+            "{issuer} gives no certificate: {why}. It is asked again within ten minutes, or when you delete CertificateRequest {name}"
+        )))
+    }
+
+    async fn make(&self, platform: &Platform) -> kube::Result<()> {
+        let metadata = json!({
+            "name": self.name,
+            "labels": {labels::MANAGED_BY: labels::MANAGED_BY_VALUE, labels::DATABASE: self.database.name_any()},
+            "ownerReferences": Vec::from_iter(self.database.owner_ref(&())),
+        });
+        let body = json!({"apiVersion": "cert-manager.io/v1", "kind": "CertificateRequest", "metadata": metadata, "spec": self.spec});
+        let mut body: DynamicObject =
+            serde_json::from_value(body).map_err(kube::Error::SerdeError)?;
+        platform.add_metadata(
+            &mut body.metadata,
+            "CertificateRequest",
+            Some(self.database),
+        );
+        self.api
+            .create(&PostParams::default(), &body)
+            .await
+            .map(drop)
+    }
+
+    /// Removes it. One that stays harms nobody, and goes with the Database.
+    pub(crate) async fn withdraw(&self) -> Result<(), IssuerError> {
+        match self.api.delete(&self.name, &DeleteParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            deleted => deleted.map(drop).map_err(unusable),
+        }
+    }
+
+    fn read(&self, status: &Value) -> Result<Signed, String> {
+        let text = |field: &str| {
+            let text = String::from_utf8(BASE64.decode(status[field].as_str()?).ok()?).ok()?;
+            (1..16_384)
+                .contains(&text.len())
+                .then(|| format!("{}\n", text.trim()))
+        };
+        let root = text("ca").ok_or("it does not name its authority, which clients must trust")?;
+        let chain = text("certificate").unwrap_or_default();
+        let unreadable =
+            |error: &dyn std::fmt::Display| format!("its answer cannot be read ({error})");
+        let (_, first) =
+            x509_parser::pem::parse_x509_pem(chain.as_bytes()).map_err(|it| unreadable(&it))?;
+        let certificate = first.parse_x509().map_err(|it| unreadable(&it))?;
+        if *certificate.public_key().subject_public_key.data != *self.key.der_bytes() {
+            return Err("its answer is for another key".to_owned());
+        }
+        let listed = certificate.subject_alternative_name().ok().flatten();
+        let has = |name: &str| {
+            listed
+                .iter()
+                .any(|it| it.value.general_names.contains(&GeneralName::DNSName(name)))
+        };
+        if let Some(name) = self.names.iter().find(|it| !has(it)) {
+            return Err(format!("its answer lacks the name {name}"));
+        }
+        // An issuer may sign for longer than its own authority holds.
+        let ends = ends(&chain)
+            .into_iter()
+            .min()
+            .min(ends(&root).into_iter().max());
+        let ends = ends.filter(|it| *it > Timestamp::now());
+        let ends = ends.ok_or("its certificate or its authority has ended, or cannot be read")?;
+        let pair = |named: &[u8], certificate: &str, key| Pair {
+            fingerprint: format!("{:x}", Sha256::digest(named)),
+            certificate: certificate.to_owned(),
+            key,
+        };
+        Ok(Signed {
+            root: pair(root.as_bytes(), &root, String::new()),
+            server: pair(&first.contents, &chain, self.key.serialize_pem()),
+            ends,
+        })
+    }
+}
+
+/// When each certificate of a text in PEM ends.
+fn ends(text: &str) -> Vec<Timestamp> {
+    let end = |pem: Pem| {
+        Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
+    };
+    Pem::iter_from_buffer(text.as_bytes())
+        .map_while(Result::ok)
+        .filter_map(end)
+        .collect()
+}
+
+fn unusable(error: kube::Error) -> IssuerError {
+    IssuerError::Api(Box::new(error))
+}
+
+/// The message for a failed request, with the likely remedy.
+fn explain(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) if status.code == 404 => {
+            "cert-manager is not installed".to_owned()
+        }
+        kube::Error::Api(status) if status.code == 403 => {
+            format!(
+                "{}. Backlot's chart needs the value certManager: true",
+                status.message
+            )
+        }
+        other => format!("CertificateRequest: {}", describe(other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backlot_testkit::api_server::ApiServer;
+    use rcgen::{Issuer, date_time_ymd};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_certificate_for_our_key_and_names_is_taken_and_no_longer_than_its_authority() {
+        let database = serde_json::from_value(
+            json!({"metadata": {"name": "bank"}, "spec": {"className": "acme"}}),
+        )
+        .unwrap();
+        let issuer = serde_json::from_value(json!({"name": "house"})).unwrap();
+        let terms = Terms {
+            names: ["bank.com.svc", "bank.com"].map(str::to_owned).into(),
+            since: Timestamp::now(),
+            duration: AGAIN,
+        };
+        let [ours, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let request = Request::new(
+            ApiServer::new().client(),
+            &database,
+            &issuer,
+            (&ours.serialize_pem(), &terms),
+        )
+        .unwrap();
+        assert_eq!(request.names, ["bank.com.svc"]);
+        let answer = |key: &KeyPair, name: &str, year| {
+            let mut root = CertificateParams::default();
+            root.not_after = date_time_ymd(year, 1, 1);
+            let leaf = CertificateParams::new([name.to_owned()]).unwrap();
+            let leaf = leaf
+                .signed_by(key, &Issuer::from_params(&root, &other))
+                .unwrap();
+            let root = root.self_signed(&other).unwrap();
+            let status =
+                json!({"ca": BASE64.encode(root.pem()), "certificate": BASE64.encode(leaf.pem())});
+            request
+                .read(&status)
+                .map_or_else(|why| why, |it| it.ends.to_string())
+        };
+        assert_eq!(answer(&ours, "bank.com.svc", 3000), "3000-01-01T00:00:00Z");
+        assert!(answer(&ours, "bank.com.svc", 2000).contains("has ended"));
+        assert!(answer(&other, "bank.com.svc", 3000).contains("another key"));
+        assert!(answer(&ours, "shop.com.svc", 3000).contains("lacks the name"));
+    }
+}

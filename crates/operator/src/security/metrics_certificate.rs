@@ -1,0 +1,47 @@
+//! The client certificate by which Prometheus reads the metrics of all members (ADR 22).
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use sha2::{Digest as _, Sha256};
+
+use crate::security::own_secrets::get_or_make;
+use crate::settings::Settings;
+
+const SECRET: &str = "backlot-monitor";
+const CERTIFICATE: &str = "tls.crt";
+
+/// Its SHA-256 in lower case hex, if metrics are to be served. A Secret without one stops metrics, and not the operator.
+///
+/// # Errors
+/// When the Secret can be neither read nor made.
+pub(crate) async fn fingerprint(
+    client: &Client,
+    settings: &Settings,
+) -> anyhow::Result<Option<String>> {
+    if !settings.monitor {
+        return Ok(None);
+    }
+    let entries = || {
+        let made = rcgen::generate_simple_self_signed([SECRET.to_owned()])?;
+        let entries = [
+            (CERTIFICATE, made.cert.pem()),
+            ("tls.key", made.signing_key.serialize_pem()),
+        ];
+        Ok(entries
+            .map(|(key, value)| (key.to_owned(), value.into_bytes()))
+            .into())
+    };
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), &settings.operator_namespace);
+    let secret = get_or_make::<anyhow::Error>(secrets, SECRET, &settings.platform, entries).await?;
+    let pem = secret.data.as_ref().and_then(|it| it.get(CERTIFICATE));
+    let Some(certificate) = pem.and_then(|it| CertificateDer::from_pem_slice(&it.0).ok()) else {
+        tracing::error!(
+            "Secret {SECRET} has no {CERTIFICATE}, so nobody can read members' metrics. Delete it, and restart the operator"
+        );
+        // That of no certificate; without any, the engines' own ports would be opened.
+        return Ok(Some(String::new()));
+    };
+    Ok(Some(format!("{:x}", Sha256::digest(certificate))))
+}
