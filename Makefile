@@ -58,7 +58,7 @@ cluster: ## Build and start the cluster for development, or start what of it doe
 clean-cluster: ## Remove the cluster and all its data
 	cargo xtask cluster down
 
-dist: ## Make the `backlot` that people get: one static binary, with checksums and a bill of materials
+dist: ## Build the static `backlot` and `backlot-image` binaries, with checksums and SBOMs
 	cargo xtask dist
 
 push: ## Publish images and chart: REGISTRY=host/path [TYPES=a,b|all] [PLATFORMS=linux/amd64,linux/arm64] [VERSION=x.y.z]

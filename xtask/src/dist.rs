@@ -1,4 +1,4 @@
-//! `make dist`: the `backlot` CLI as one static binary that embeds the agent, SBOMs of the CLI and the
+//! `make dist`: the static binaries `backlot` and `backlot-image`, SBOMs of both and of the
 //! operator image, and checksums.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,9 +26,9 @@ pub fn run() -> Result<()> {
     default_to_release_profile();
     let store = Store::open()?;
     let agent = build_binaries(&["backlot-agent".to_owned()], |_| ())?;
-    let program = build_binaries(&["backlot".to_owned()], |cargo| {
-        // See crates/cli/src/agent.rs.
-        cargo.args(["--features", "backlot-cli/agent-inside"]);
+    let program = build_binaries(&["backlot", "backlot-image"].map(str::to_owned), |cargo| {
+        // See crates/image-tool/src/agent.rs.
+        cargo.args(["--features", "backlot-image-tool/agent-inside"]);
         cargo.env("BACKLOT_AGENT_FILE", &agent[0]);
     })?;
     let folder = store.checkout().join("target/dist");
@@ -41,9 +41,17 @@ pub fn run() -> Result<()> {
     let parts = format!("{name}.cdx.json");
     fs::copy(&program[0], folder.join(&name))?;
     let image_parts = format!("backlot-operator-{VERSION}.cdx.json");
-    let cli_packages = ["backlot-cli", "backlot-agent"].map(str::to_owned);
+    let tool = format!("backlot-image-{VERSION}-linux-{}", std::env::consts::ARCH);
+    fs::copy(&program[1], folder.join(&tool))?;
+    let tool_parts = format!("{tool}.cdx.json");
+    let tool_packages = ["backlot-image-tool", "backlot-agent"].map(str::to_owned);
+    let cli_packages = ["backlot-cli".to_owned()];
     let image_packages = find_source(&store, "operator")?.binaries;
     for (file, bill) in [
+        (
+            &tool_parts,
+            bill_of_materials("application", "backlot-image", &tool_packages)?,
+        ),
         (
             &parts,
             bill_of_materials("application", "backlot", &cli_packages)?,
@@ -76,7 +84,15 @@ pub fn run() -> Result<()> {
         folder.join("backlot.yaml"),
         serde_json::to_string_pretty(&plugin)?,
     )?;
-    let files = [&name, &parts, &image_parts, &archive, "backlot.yaml"];
+    let files = [
+        &name,
+        &parts,
+        &tool,
+        &tool_parts,
+        &image_parts,
+        &archive,
+        "backlot.yaml",
+    ];
     let sums = files.into_iter().map(sum).collect::<Result<String>>()?;
     fs::write(folder.join("SHA256SUMS"), &sums)?;
     print!("{}\n{sums}", folder.display());

@@ -33,24 +33,3 @@ fn no_line_of_an_image_is_too_wide() {
         wide.join("\n")
     );
 }
-
-/// Forks of one engine have the same file; one that is corrected alone would be noticed by nobody.
-#[test]
-fn files_that_images_share_are_the_same() {
-    let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../images");
-    for file in [
-        "db/lib/backup.py",
-        "db/lib/relay.cfg",
-        "db/lib/relay.py",
-        "db/lib/start-relay",
-        "test/doors",
-    ] {
-        let read = |image: fs::DirEntry| fs::read(image.path().join(file)).ok();
-        let all = fs::read_dir(&images).unwrap().map(Result::unwrap);
-        let mut copies: Vec<_> = all.filter_map(read).collect();
-        let count = copies.len();
-        copies.sort();
-        copies.dedup();
-        assert_eq!(count - copies.len(), 1, "the two search engines' {file}");
-    }
-}

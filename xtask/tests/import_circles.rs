@@ -150,8 +150,9 @@ fn circles(imports: &Imports) -> BTreeSet<BTreeSet<String>> {
 #[test]
 fn no_module_needs_itself() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let crates = fs::read_dir(root.join("crates"))
-        .unwrap()
+    let crates = ["crates", "test"]
+        .into_iter()
+        .flat_map(|folder| fs::read_dir(root.join(folder)).unwrap())
         .map(|entry| entry.unwrap().path());
     let mut found = vec![];
     for package in crates.chain([root.join("xtask"), root.join("e2e")]) {

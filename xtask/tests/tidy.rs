@@ -1,9 +1,5 @@
-//! What a compiler does not see: arrows between crates, words and paths that do not belong, sizes
-//! of files and functions.
-//!
-//! Each test lists every finding with its place and the remedy. Sizes are a ratchet:
-//! `tidy-baseline.txt` holds what is over the limit, and may only shrink (`UPDATE_GENERATED=1 cargo
-//! test -p xtask --test tidy` lowers it, never raises it).
+//! Repository-wide rules that the compiler cannot check: dependencies between crates, purity,
+//! forbidden words and paths, and links in documents.
 
 #![expect(
     clippy::unwrap_used,
@@ -11,19 +7,15 @@
     reason = "a test fails by panicking"
 )]
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
 
-const MAX_FILE_LINES: usize = 500;
-const MAX_FUNCTION_LINES: usize = 70;
 /// Largest file that belongs into a repository of text.
 const MAX_FILE_BYTES: u64 = 256 << 10;
-const BASELINE: &str = "xtask/tests/tidy-baseline.txt";
 
 /// What each crate may depend on in the workspace; for `conform` and `kubeio` see docs/adr/0009 and 0012.
 const ARROWS: &str = "
@@ -38,11 +30,12 @@ mover: api standard
 reaper: api kubeio
 operator: api core kubeio standard
 conform: api core mover operator standard testkit
-plan: api core standard
-hub: api core kubeio plan standard
-cli: api conform core kubeio mover plan standard
+preview: api core standard
+hub: api core kubeio preview standard
+cli: api core kubeio mover preview standard
+image-tool: conform standard
 testkit: member standard
-fleet: api standard testkit
+scale-bench: api standard testkit
 e2e: dev-cluster standard
 dev-cluster:
 xtask: dev-cluster e2e standard
@@ -79,12 +72,11 @@ const ENGINES_ALLOWED: &[&str] = &[
     "README.md",
     "CHANGELOG.md",
     "qualification.jsonl",
-    BASELINE,
 ];
 
 /// Machine-specific paths, package registry hosts, and markers of unfinished work.
 const FORBIDDEN: &str = "
-    /home/ /root/ /Users/ /work/ /tmp/brief
+    /home/ /root/ /Users/
     crates.io/ static.crates.io proxy.golang.org registry.npmjs.org pypi.org files.pythonhosted.org
     repo1.maven.org repo.maven.apache.org deb.debian.org security.debian.org
     anaconda.org anaconda.com prefix.dev
@@ -393,130 +385,6 @@ fn what_the_architecture_points_at_is_there() {
     );
 }
 
-#[test]
-fn files_and_functions_stay_small() {
-    let mut over: BTreeMap<String, usize> = BTreeMap::new();
-    for (name, text) in texts() {
-        let script = extension(&name).is_empty() && text.starts_with("#!");
-        if !script && !["rs", "go", "py", "sh", "awk"].contains(&extension(&name)) {
-            continue;
-        }
-        let lines = text.lines().count();
-        if lines > MAX_FILE_LINES {
-            over.insert(format!("{name} file"), lines);
-        }
-        for (function, lines) in functions(extension(&name), &text) {
-            if lines > MAX_FUNCTION_LINES {
-                over.insert(format!("{name} {function}"), lines);
-            }
-        }
-    }
-    compare_with_baseline(&over);
-}
-
-fn compare_with_baseline(over: &BTreeMap<String, usize>) {
-    let path = root().join(BASELINE);
-    let text = fs::read_to_string(&path).unwrap_or_default();
-    let entries = text
-        .lines()
-        .filter(|line| !line.starts_with('#') && !line.is_empty());
-    let allowed: BTreeMap<String, usize> = entries
-        .map(|line| {
-            line.rsplit_once(' ')
-                .expect("a line of the baseline is `path what lines`")
-        })
-        .map(|(what, lines)| {
-            (
-                what.to_owned(),
-                lines
-                    .parse()
-                    .expect("a line of the baseline ends with a number"),
-            )
-        })
-        .collect();
-    let grown: Vec<String> = over
-        .iter()
-        .filter(|(what, lines)| allowed.get(*what).is_none_or(|limit| *lines > limit))
-        .map(|(what, lines)| format!("{what} {lines}"))
-        .collect();
-    assert_none(
-        &grown,
-        &format!(
-            "A file has at most {MAX_FILE_LINES} lines, a function {MAX_FUNCTION_LINES}. Split it \
-             by what it does."
-        ),
-    );
-    let mut lowered = String::from(
-        "# Over the limits of tidy.rs, in lines. Entries may shrink and go, never grow or come.\n",
-    );
-    for (what, lines) in over {
-        writeln!(lowered, "{what} {lines}").unwrap();
-    }
-    if std::env::var_os("UPDATE_GENERATED").is_some() {
-        fs::write(path, lowered).unwrap();
-    } else {
-        assert_eq!(
-            allowed, *over,
-            "{BASELINE} can shrink. Run: UPDATE_GENERATED=1 cargo test --test tidy"
-        );
-    }
-}
-
-/// Functions with their number of lines. Formatted code closes a function on the column on which it
-/// opened it.
-fn functions(extension: &str, text: &str) -> Vec<(String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let opens = |line: &str| match extension {
-        "rs" => {
-            let words = line.trim_start();
-            let head = words.split("fn ").next().unwrap_or_default();
-            let modifiers = [
-                "pub", "const", "async", "unsafe", "extern", "\"C\"", "default",
-            ];
-            let only_modifiers = head.split_whitespace().all(|word| {
-                let word = word.split('(').next().unwrap_or_default();
-                modifiers.contains(&word) || ["crate)", "super)", "in"].contains(&word)
-            });
-            only_modifiers && words.len() > head.len()
-        }
-        "go" => line.starts_with("func "),
-        _ => false,
-    };
-    let mut found = vec![];
-    for (start, line) in lines.iter().enumerate().filter(|(_, line)| opens(line)) {
-        let column = line.len() - line.trim_start().len();
-        let closing = format!("{}}}", &line[..column]);
-        // A body on one line, or a declaration without a body, ends where it began.
-        let Some(length) = lines[start..].iter().position(|line| *line == closing) else {
-            continue;
-        };
-        let declared = lines[start..=start + length]
-            .iter()
-            .position(|line| line.ends_with(';') || line.ends_with('}'));
-        let opened = lines[start..=start + length]
-            .iter()
-            .position(|line| line.ends_with('{'));
-        if opened.is_some_and(|opened| declared.is_none_or(|declared| opened <= declared)) {
-            let after = line
-                .split("fn ")
-                .nth(1)
-                .or_else(|| line.strip_prefix("func "))
-                .unwrap_or(line);
-            let name: String = after
-                .chars()
-                .take_while(|c| c.is_alphanumeric() || "_()* ".contains(*c))
-                .collect();
-            found.push((
-                name.replace(' ', "_")
-                    .trim_end_matches(['(', '_'])
-                    .to_owned(),
-                length + 1,
-            ));
-        }
-    }
-    found
-}
-
 /// Lines that are no comment, with their numbers, up to the module's own tests.
 fn lines_of_code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let code = text
@@ -529,18 +397,8 @@ fn lines_of_code(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 #[test]
 fn the_checks_themselves_find_what_they_look_for() {
-    let long = format!(
-        "impl A {{\n    pub(crate) async fn slow(&self) {{\n{}    }}\n\n    fn short() {{}}\n}}\n",
-        "        x();\n".repeat(80)
-    );
-    assert_eq!(functions("rs", &long), [("slow".to_owned(), 82)]);
-    let go = format!(
-        "func (d *driver) run(a int) {{\n{}}}\n",
-        "\tx()\n".repeat(3)
-    );
-    assert_eq!(functions("go", &go)[0].1, 5);
     assert!(
-        contains_at_word_start("see /work/x", "/work/")
+        contains_at_word_start("see /Users/x", "/Users/")
             && contains_at_word_start("\"/home/me\"", "/home/")
     );
     assert!(

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use backlot_plan::Inspections;
+use backlot_preview::Inspections;
 use backlot_standard::layout::AGENT_BINARY;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;

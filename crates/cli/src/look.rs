@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use backlot_core::model::quantity::about;
-use backlot_plan::Inspections;
+use backlot_preview::Inspections;
 use clap::Args;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::Client;

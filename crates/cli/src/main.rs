@@ -2,10 +2,8 @@
 
 mod acts;
 mod adopt;
-mod agent;
 mod backups;
 mod cluster;
-mod conform;
 mod connect;
 mod dashboard;
 mod explain;
@@ -13,8 +11,6 @@ mod fleet;
 mod kubectl;
 mod link;
 mod look;
-mod manifest;
-mod new_type;
 mod plan;
 mod platform;
 mod report;
@@ -22,7 +18,6 @@ mod restore_log;
 mod status;
 mod table;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -142,29 +137,6 @@ enum Command {
     Stop(On<Named>),
     /// Start a Database that is stopped.
     Start(On<Named>),
-    /// Check an image's manifest against the Database Image Standard; no cluster and no container
-    /// engine is needed.
-    ///
-    /// Exit code 0: it keeps the standard. 1: it breaks it, each problem on a line. 2: it cannot be
-    /// read.
-    Manifest {
-        /// Path of the manifest, e.g. images/acme/db/manifest.yaml.
-        file: PathBuf,
-    },
-    /// Make the folder of a new database type; it passes level 0 of `backlot conform` as it is.
-    NewType {
-        /// Name of the engine: a-z, 0-9 and -.
-        name: String,
-        /// Folder to make it in.
-        #[arg(long = "in", default_value = ".")]
-        parent: PathBuf,
-    },
-    /// Run a database image through the life that the standard promises, in containers of this
-    /// machine. No Kubernetes is needed.
-    ///
-    /// Exit code 0: every claim that was tested holds. 1: a check failed. 2: the kit could not
-    /// work.
-    Conform(conform::Arguments),
     /// Recreate the claims and the Secret of a Database from its retained volumes, for example after its namespace
     /// was deleted. For administrators: it patches the volumes.
     Adopt(On<adopt::Arguments>),
@@ -182,27 +154,6 @@ fn main() -> ExitCode {
         eprintln!("warning: cannot remove the empty entries of NO_PROXY: {error}");
     }
     match Arguments::parse().command {
-        Command::Manifest { file } => match manifest::check(&file) {
-            Ok(report) => {
-                println!("{}", report.text);
-                ExitCode::from(u8::from(!report.is_good))
-            }
-            Err(error) => {
-                eprintln!("error: {error:#}");
-                ExitCode::from(2)
-            }
-        },
-        Command::NewType { name, parent } => match new_type::make(&name, &parent) {
-            Ok(next) => {
-                println!("{next}");
-                ExitCode::SUCCESS
-            }
-            Err(error) => {
-                eprintln!("error: {error:#}");
-                ExitCode::FAILURE
-            }
-        },
-        Command::Conform(arguments) => conform::run(&arguments),
         Command::Adopt(on) => on.run_with(adopt::adopt),
         Command::RestoreLog(arguments) => restore_log::run(&arguments),
         Command::Backup(on) => on.run(backups::order),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::{Database, labels};
-use backlot_plan::{Report, plan};
+use backlot_preview::{Report, plan};
 use clap::Args;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};

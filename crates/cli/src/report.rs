@@ -1,6 +1,6 @@
 //! A plan in a terminal.
 
-use backlot_plan::{Report, STEP};
+use backlot_preview::{Report, STEP};
 
 use crate::table::table;
 

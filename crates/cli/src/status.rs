@@ -6,7 +6,7 @@ use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, DatabaseOperation};
 use backlot_core::model::quantity::show_bytes;
-use backlot_plan::Inspections;
+use backlot_preview::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;

@@ -1,4 +1,4 @@
-//! `backlot conform`: runs an image through the life that the Database Image Standard promises,
+//! `backlot-image conform`: runs an image through the life that the Database Image Standard promises,
 //! without Kubernetes.
 //!
 //! The caller is the real operator with the real agent; the Kubernetes around them is testkit's,

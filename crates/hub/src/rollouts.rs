@@ -14,7 +14,7 @@ use backlot_core::health;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes::WriteOutcome;
-use backlot_plan::{Inspections, plan};
+use backlot_preview::{Inspections, plan};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use kube::api::{Patch, PatchParams, PostParams};

@@ -1,5 +1,5 @@
 //! Generated files of the standard are fresh: the JSON Schemas, the table of verbs in the
-//! specification, and the SDK in images.
+//! specification.
 //!
 //! `UPDATE_GENERATED=1 cargo test -p backlot-standard --test generated` writes them.
 
@@ -125,20 +125,6 @@ fn the_result_schema_is_fresh_and_describes_every_output() {
         &standard_dir().join("schemas/result.schema.json"),
         &text(&schema),
     );
-}
-
-#[test]
-fn images_carry_the_sdk_as_it_is() {
-    for name in ["sdk.sh", "sdk.py"] {
-        let text = fs::read_to_string(standard_dir().join("sdk").join(name)).unwrap();
-        // Each image says by having a copy that it wants one.
-        for image in fs::read_dir(standard_dir().join("../images")).unwrap() {
-            let copy = image.unwrap().path().join("db/lib").join(name);
-            if copy.exists() {
-                write_or_compare(&copy, &text);
-            }
-        }
-    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `cargo xtask bench fleet N…`: for each N, one operator creates and keeps N databases, and a bare
 //! writer creates the same objects, each on a new control plane without nodes.
 //!
-//! Invariant: nothing outlives this process. `backlot-fleet` is the first process of namespaces of
+//! Invariant: nothing outlives this process. `backlot-scale-bench` is the first process of namespaces of
 //! its own and ends when its input does; the kernel then ends the rest.
 
 use std::env::join_paths;
@@ -79,7 +79,7 @@ fn build() -> Result<PathBuf> {
         "--bin",
         "backlot-operator",
         "--bin",
-        "backlot-fleet",
+        "backlot-scale-bench",
     ]);
     passed_through(&mut build)?;
     // This program is target/PROFILE/xtask.
@@ -91,7 +91,7 @@ fn build() -> Result<PathBuf> {
     Ok(target.join("release"))
 }
 
-/// Runs `backlot-fleet` in a world of its own and answers what it measured.
+/// Runs `backlot-scale-bench` in a world of its own and answers what it measured.
 fn world(
     folder: &Path,
     programs: &[PathBuf],
@@ -112,7 +112,7 @@ fn world(
             "--kill-child",
             "--mount-proc",
             "--",
-            "backlot-fleet",
+            "backlot-scale-bench",
         ])
         .args([who, "--databases", &databases.to_string()])
         .args(["--rest-seconds", &rest_seconds.to_string(), "--folder"])

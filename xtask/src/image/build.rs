@@ -107,9 +107,8 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
         .arg(&context);
     process::logged(&mut command, &log)
         .with_context(|| format!("cannot build the image {}", source.name))?;
-    if context != source.folder {
-        fs::remove_dir_all(&context)?;
-    }
+
+    fs::remove_dir_all(&context)?;
 
     let label = engine.inspect(&by_content, VERSION_LABEL)?;
     let version = if label.is_empty() || label == "<no value>" {
@@ -175,18 +174,13 @@ fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built)
     Ok(())
 }
 
-/// The build context: the folder itself, or a copy of it with the workspace's programs in `bin/`.
+/// The build context: a copy of the folder with the workspace's programs in `bin/`.
 fn context(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -> Result<PathBuf> {
     // Else the cache would have it under a hash that is not its own.
     let is_same = source.hash(programs)? == hash;
     anyhow::ensure!(is_same, "{} was edited meanwhile: try again", source.name);
-    if programs.is_empty() {
-        return Ok(source.folder.clone());
-    }
     let context = store.subfolder(format!("context/{}-{hash}", source.name))?;
-    for file in source.files()? {
-        copy(&source.folder.join(&file), &context.join(&file))?;
-    }
+    source.stage(&context)?;
     stage_binaries(programs, &context)?;
     Ok(context)
 }

@@ -33,9 +33,9 @@ impl Kit {
             bail!("no agent was built")
         };
         let mut cargo = cargo();
-        cargo.args(["build", "--quiet", "--locked", "--bin", "backlot"]);
+        cargo.args(["build", "--quiet", "--locked", "--bin", "backlot-image"]);
         process::passed_through(&mut cargo)?;
-        let program = std::env::current_exe()?.with_file_name("backlot");
+        let program = std::env::current_exe()?.with_file_name("backlot-image");
         Ok(Self {
             program,
             agent: agent.clone(),

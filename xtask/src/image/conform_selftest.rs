@@ -50,7 +50,7 @@ const fn sound(kind: &'static str, lines: &'static str, check: &'static str) -> 
 }
 
 /// A rule that the fake engine breaks by itself, see
-/// `crates/testkit/src/bin/fake-engine/breaks.rs`.
+/// `test/testkit/src/bin/fake-engine/breaks.rs`.
 const fn by_itself(rule: &'static str, check: &'static str) -> Trial {
     by_lines(rule, "", check)
 }

@@ -86,7 +86,7 @@ pub enum Command {
         /// Folder names, as for `build`.
         #[arg(required = true)]
         names: Vec<String>,
-        /// Arguments of `backlot conform`, after `--`.
+        /// Arguments of `backlot-image conform`, after `--`.
         #[arg(last = true)]
         arguments: Vec<String>,
     },

@@ -4,7 +4,7 @@
 //! documents beside a Containerfile do not count.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -146,6 +146,26 @@ impl Source {
         Path::new(if self.is_stand_in { STAND_IN } else { "" }).join("Containerfile")
     }
 
+    /// Copies the build context to `destination`.
+    ///
+    /// Links to shared files outside the folder become regular files, because container engines
+    /// do not follow links out of a context. Links within the folder are preserved.
+    pub fn stage(&self, destination: &Path) -> Result<()> {
+        for file in self.files()? {
+            let (from, to) = (self.folder.join(&file), destination.join(&file));
+            fs::create_dir_all(to.parent().unwrap_or(destination))?;
+            if to.symlink_metadata().is_ok() {
+                fs::remove_file(&to)?;
+            }
+            match fs::read_link(&from) {
+                Ok(target) if !leaves_folder(&file, &target) => symlink(target, &to),
+                _ => fs::copy(&from, &to).map(drop),
+            }
+            .with_context(|| format!("cannot copy {}", from.display()))?;
+        }
+        Ok(())
+    }
+
     /// The files of the context, relative to the folder, in a stable order.
     pub fn files(&self) -> Result<Vec<PathBuf>> {
         let mut found = Vec::new();
@@ -171,6 +191,11 @@ impl Source {
         found.sort();
         Ok(found)
     }
+}
+
+/// Whether the `target` of `link`, a path relative to an image folder, is outside that folder.
+fn leaves_folder(link: &Path, target: &Path) -> bool {
+    target.iter().take_while(|part| *part == "..").count() >= link.iter().count()
 }
 
 fn hash_file(hash: &mut Sha256, path: &Path, name: &Path) -> Result<()> {
@@ -209,6 +234,21 @@ mod tests {
         Source::read("x".to_owned(), folder.to_path_buf())
             .unwrap()
             .unwrap()
+    }
+
+    #[test]
+    fn staging_resolves_only_links_to_shared_files() {
+        let root = tempfile::tempdir().unwrap();
+        let (folder, context) = (root.path().join("acme"), root.path().join("context"));
+        fs::create_dir_all(folder.join("db")).unwrap();
+        fs::write(folder.join("Containerfile"), "").unwrap();
+        fs::write(root.path().join("shared"), "code").unwrap();
+        symlink("../../shared", folder.join("db/lib")).unwrap();
+        symlink("../db/lib", folder.join("db/verb")).unwrap();
+        image(&folder).stage(&context).unwrap();
+        assert!(!context.join("db/lib").is_symlink());
+        assert!(context.join("db/verb").is_symlink());
+        assert_eq!(fs::read(context.join("db/verb")).unwrap(), b"code");
     }
 
     #[test]

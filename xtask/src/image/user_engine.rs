@@ -157,7 +157,8 @@ impl UserEngine {
             .arg(source.folder.join(source.containerfile()));
         let staged = tempfile::tempdir()?;
         if source.binaries.is_empty() {
-            build.arg(&source.folder);
+            source.stage(staged.path())?;
+            build.arg(staged.path());
         } else if cfg!(target_os = "linux") && platforms == native_platform() {
             stage_binaries(&host_binaries(&source)?, staged.path())?;
             build.arg(prebuilt_option(staged.path())).arg(staged.path());

@@ -12,7 +12,7 @@ use crate::e2e::{self, Scope};
 
 /// Inputs of every job, as Git pathspecs.
 const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
-const PRODUCT: &str = "crates/*/src/* :!crates/fleet/src xtask/src/image";
+const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk images/shared";
 const CONFORMANCE: &str = ":!crates/hub/src images/extra.sh dev/images";
 const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser xtask/src/e2e.rs xtask/src/install* \
                           :!crates/conform/src";
@@ -136,7 +136,7 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
     (
         "simulation/sweeps",
         r#"BACKLOT_SWEEP=full ELECTION_SEEDS=10000 "$XTASK" unit --profile qualify"#,
-        &["crates .config dev/images"],
+        &["crates test .config dev/images"],
     ),
     (
         "simulation/election-mutants",
@@ -146,7 +146,7 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
     (
         "simulation/api-server",
         r#""$XTASK" e2e --scenario api_server_conformance"#,
-        &["crates/testkit crates/api/src dev"],
+        &["test/testkit crates/api/src dev"],
     ),
     (
         "local-cluster/selftest",

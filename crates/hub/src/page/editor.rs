@@ -12,7 +12,7 @@ use backlot_core::class::image_name_of;
 use backlot_core::fleet::summary::class_version;
 use backlot_core::model::names::is_dns_label;
 use backlot_core::model::quantity::show_bytes;
-use backlot_plan::{Inspections, Report, STEP, plan};
+use backlot_preview::{Inspections, Report, STEP, plan};
 use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::manifest::Manifest;
 use http::StatusCode;

@@ -1,4 +1,4 @@
-//! `backlot new-type`: the folder of an image that keeps level 0, to be filled with an engine.
+//! `backlot-image new-type`: the folder of an image that keeps level 0, to be filled with an engine.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -79,7 +79,7 @@ pub fn make(name: &str, parent: &Path) -> Result<String> {
     let folder = folder.display();
     Ok(format!(
         "{folder} is made. Next: install the engine in {folder}/Containerfile, let render in {folder}/db/lib/verbs start it, then\n  \
-         podman build -t {name}:dev {folder} && backlot conform {name}:dev --level 1"
+         podman build -t {name}:dev {folder} && backlot-image conform {name}:dev --level 1"
     ))
 }
 
@@ -95,7 +95,7 @@ mod tests {
     fn the_folder_has_a_good_manifest_and_verbs_that_everybody_may_execute() {
         let parent = tempfile::tempdir().unwrap();
         let said = make("acme-2", parent.path()).unwrap();
-        assert!(said.contains("backlot conform acme-2:dev"), "{said}");
+        assert!(said.contains("backlot-image conform acme-2:dev"), "{said}");
         let folder = parent.path().join("acme-2");
         let report = crate::manifest::check(&folder.join("db/manifest.yaml")).unwrap();
         assert!(report.is_good, "{}", report.text);

@@ -1,4 +1,4 @@
-//! What `backlot conform` says when it cannot begin. Its checks are tested by `cargo xtask image
+//! What `backlot-image conform` says when it cannot begin. Its checks are tested by `cargo xtask image
 //! conform-selftest`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -12,7 +12,7 @@ fn conform(words: &[&str], path: &str) -> Output {
     let folder = tempfile::tempdir().unwrap();
     let agent = folder.path().join("agent");
     fs::write(&agent, "").unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_backlot"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_backlot-image"));
     command
         .args(["conform", "localhost/acme:1"])
         .args(words)
@@ -100,7 +100,7 @@ fn results_that_cannot_be_written_are_told_before_anything_is_run() {
 
 #[test]
 fn the_names_of_checks_are_listed() {
-    let output = Command::new(env!("CARGO_BIN_EXE_backlot"))
+    let output = Command::new(env!("CARGO_BIN_EXE_backlot-image"))
         .args(["conform", "--list"])
         .output()
         .unwrap();

@@ -1,4 +1,4 @@
-//! The agent's static binary, which the conformance kit gives to members. A released `backlot` has it inside.
+//! The agent's static binary, which the conformance kit gives to members. A released `backlot-image` has it inside.
 
 use std::io::{Result, Write as _};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `backlot conform`: arguments, Ctrl-C and exit code of the kit.
+//! `backlot-image conform`: arguments, Ctrl-C and exit code of the kit.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,7 +10,7 @@ use nix::sys::signal::{SigSet, Signal};
 
 use crate::agent::Agent;
 
-/// Arguments of `backlot conform`.
+/// Arguments of `backlot-image conform`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     /// The image; pulled when the container engine does not have it.

@@ -1,4 +1,4 @@
-//! `backlot manifest`: what the operator would say of a manifest, before an image is built.
+//! `backlot-image manifest`: what the operator would say of a manifest, before an image is built.
 
 use std::path::Path;
 

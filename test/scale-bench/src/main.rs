@@ -31,7 +31,7 @@ const NAMESPACE: &str = "fleet";
 
 /// Run by `cargo xtask bench fleet`.
 #[derive(Debug, Parser)]
-#[command(name = "backlot-fleet")]
+#[command(name = "backlot-scale-bench")]
 struct Settings {
     /// Who makes the databases' objects.
     who: Who,
@@ -60,7 +60,7 @@ fn main() -> Result<()> {
     let settings = Settings::parse();
     ensure!(
         std::process::id() == 1,
-        "backlot-fleet makes a world of its own and is started by `cargo xtask bench fleet`"
+        "backlot-scale-bench makes a world of its own and is started by `cargo xtask bench fleet`"
     );
     std::thread::spawn(|| {
         // Whether the pipe is closed or broken, nobody is there any more.
