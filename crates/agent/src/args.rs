@@ -1,5 +1,5 @@
-//! The command line: parsed by hand, because the verb process starts several times a minute and
-//! must start fast.
+//! Command-line parsing. No parser library is used, because the verb process starts several times a
+//! minute and must start fast.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -10,35 +10,35 @@ use backlot_standard::layout;
 
 use crate::paths::Paths;
 
-/// Printed beside an error.
+/// Usage text, printed after an argument error.
 pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | keeper | inspect | probe | status | call VERB | version
   install DIRECTORY  copies this binary to DIRECTORY/backlot-agent
-  keeper             runs as the first process of a member's container
+  keeper             runs the supervisor, the first process of a member's container
   inspect            serves the image's manifest to the operator
-  probe              exit code 0 when the member's pilot answers
-  status             prints the member's report, and what it uses
+  probe              exits with 0 if the agent's runtime responds
+  status             prints the member's status and resource usage
   call VERB [--changing] [--kill-after-ms N] [KEY=VALUE...]
-                     calls a verb of this member once, as the agent would, and prints its answer; KEY is a
-                     dotted path into the request, VALUE is JSON or else a text";
+                     calls a verb of this member once, as the agent would, and prints its result; KEY is a
+                     dotted path into the request, VALUE is JSON or else a string";
 
-/// What the process is to do.
+/// The subcommand to run.
 #[derive(Debug)]
 pub enum Command {
-    /// First process of the container.
-    Keeper(Settings),
-    /// Child of the keeper.
-    Pilot(Settings),
+    /// Runs the supervisor, the container's first process (subcommand `keeper`).
+    Supervisor(Settings),
+    /// Runs the runtime, a child of the supervisor (subcommand `pilot`).
+    Runtime(Settings),
     /// Serves the manifest only.
     Inspect(Settings),
-    /// Asks whether the pilot lives.
+    /// Checks that the runtime is alive.
     Probe(Settings),
-    /// Prints the pilot's report.
+    /// Prints the member's status.
     Status(Settings),
     /// Copies the binary into a directory.
     Install(PathBuf),
-    /// Runs one verb and ends with everything it started.
+    /// Runs one verb, then kills any processes that the verb left behind.
     RunVerb(VerbArguments),
-    /// Calls one verb by hand.
+    /// Calls one verb manually.
     Call(CallArguments),
     /// Runs the engine.
     Launch(LaunchArguments),
@@ -46,17 +46,18 @@ pub enum Command {
     Version,
 }
 
-/// Settings that keeper and pilot share; the defaults are the contract, the flags exist for tests.
+/// Settings shared by the supervisor and the runtime. Pods use the defaults; the flags exist for
+/// tests.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where things lie.
+    /// File system layout.
     pub paths: Paths,
     /// Address of the API.
     pub listen: SocketAddr,
-    /// Silence after which keeper and pilot take each other for hung.
-    pub silence: Duration,
-    /// The pilot's binary, for the keeper.
-    pub pilot: PathBuf,
+    /// Time without a message after which the supervisor and the runtime consider each other hung.
+    pub ping_timeout: Duration,
+    /// The executable that the supervisor starts as the runtime.
+    pub runtime: PathBuf,
 }
 
 impl Settings {
@@ -65,7 +66,7 @@ impl Settings {
         let mut arguments = vec!["--listen".into(), self.listen.to_string().into()];
         arguments.extend([
             "--silence-ms".into(),
-            self.silence.as_millis().to_string().into(),
+            self.ping_timeout.as_millis().to_string().into(),
         ]);
         if let Some(root) = self.paths.root() {
             arguments.extend(["--root".into(), root.into()]);
@@ -79,8 +80,8 @@ impl Default for Settings {
         Self {
             paths: Paths::default(),
             listen: SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, layout::AGENT_PORT)),
-            silence: Duration::from_secs(3),
-            pilot: "/proc/self/exe".into(),
+            ping_timeout: Duration::from_secs(3),
+            runtime: "/proc/self/exe".into(),
         }
     }
 }
@@ -88,7 +89,7 @@ impl Default for Settings {
 /// Arguments of the process that runs the engine.
 #[derive(Debug)]
 pub struct LaunchArguments {
-    /// Lock of the volume, when there is a volume.
+    /// The volume's lock file, if the member has a volume.
     pub lock: Option<PathBuf>,
     /// Program and arguments of the engine.
     pub argv: Vec<OsString>,
@@ -101,31 +102,31 @@ pub struct VerbArguments {
     pub verb: String,
     /// The executable.
     pub program: PathBuf,
-    /// Time until everything is killed.
+    /// Timeout after which the verb and its descendants are killed.
     pub deadline: Duration,
     /// The result file; the call ends when it grows beyond the standard's limit.
     pub result: PathBuf,
-    /// File to write how the call ended.
+    /// File to which the outcome of the call is written.
     pub outcome: PathBuf,
-    /// Largest file that the verb may write; 0 = no limit.
+    /// Maximum size of a file that the verb writes; 0 means unlimited.
     pub file_bytes: u64,
-    /// Lock of the volume, when the verb works on it with the engine stopped.
+    /// The volume's lock file, if the verb accesses the volume while the engine is stopped.
     pub lock: Option<PathBuf>,
-    /// What this process's standard output is, when it is a pipe for the verb's data.
+    /// Direction of the data, if this process's standard output is a pipe for the verb's data.
     pub stream: Option<Stream>,
 }
 
-/// Which way a verb's data goes.
+/// Direction of a verb's data stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// The verb reads it from standard input.
+    /// The verb reads data from standard input.
     In,
-    /// The verb writes it to standard output.
+    /// The verb writes data to standard output.
     Out,
 }
 
 impl Stream {
-    /// The argument that says so.
+    /// The command-line argument for this direction.
     pub fn word(self) -> &'static str {
         match self {
             Self::In => "in",
@@ -134,51 +135,55 @@ impl Stream {
     }
 }
 
-/// Arguments of a call by hand.
+/// Arguments of a manual verb call.
 #[derive(Debug, Default)]
 pub struct CallArguments {
-    /// Where things lie.
+    /// File system layout.
     pub paths: Paths,
     /// Name of the verb.
     pub verb: String,
-    /// The verb may change something.
+    /// Allows verbs that modify state.
     pub changing: bool,
-    /// Kill it after this time, with everything that it started.
+    /// Kills the verb and its descendants after this time.
     pub kill_after: Option<Duration>,
-    /// Changes of the request: dotted path and value.
+    /// Overrides of request fields, as dotted path and value.
     pub set: Vec<(String, serde_json::Value)>,
 }
 
-/// Why the arguments are refused.
+/// Invalid command-line arguments.
 #[derive(Debug, thiserror::Error)]
 pub enum ArgumentError {
     /// No such command.
     #[error("unknown command `{0}`")]
     Command(String),
-    /// No such flag, or one without its value.
+    /// The flag is unknown or has no value.
     #[error("unknown flag `{0}`, or its value is missing")]
     Flag(String),
     /// A value that does not parse.
-    #[error("`{value}` is no value of {flag}")]
+    #[error("invalid value `{value}` for {flag}")]
     Value {
         /// The flag.
         flag: String,
-        /// Its value.
+        /// The invalid value.
         value: String,
     },
-    /// An argument that the command needs.
+    /// A required argument is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
 }
 
 /// Parses the arguments after the program's name.
+///
+/// # Errors
+///
+/// Fails if the command or a flag is unknown, or an argument is missing or invalid.
 pub fn parse(mut arguments: impl Iterator<Item = OsString>) -> Result<Command, ArgumentError> {
     let command = arguments
         .next()
         .ok_or(ArgumentError::Missing("a command"))?;
     match command.to_string_lossy().as_ref() {
-        "keeper" => Ok(Command::Keeper(settings(arguments)?)),
-        "pilot" => Ok(Command::Pilot(settings(arguments)?)),
+        "keeper" => Ok(Command::Supervisor(settings(arguments)?)),
+        "pilot" => Ok(Command::Runtime(settings(arguments)?)),
         "inspect" => Ok(Command::Inspect(settings(arguments)?)),
         "probe" => Ok(Command::Probe(settings(arguments)?)),
         "status" => Ok(Command::Status(settings(arguments)?)),
@@ -208,9 +213,11 @@ fn settings(mut arguments: impl Iterator<Item = OsString>) -> Result<Settings, A
             .ok_or_else(|| ArgumentError::Flag(flag.clone()))?;
         match flag.as_str() {
             "--root" => settings.paths = Paths::below(PathBuf::from(value)),
-            "--pilot" => settings.pilot = value.into(),
-            "--listen" => settings.listen = number(&flag, &value)?,
-            "--silence-ms" => settings.silence = Duration::from_millis(number(&flag, &value)?),
+            "--pilot" => settings.runtime = value.into(),
+            "--listen" => settings.listen = parse_value(&flag, &value)?,
+            "--silence-ms" => {
+                settings.ping_timeout = Duration::from_millis(parse_value(&flag, &value)?)
+            }
             _ => return Err(ArgumentError::Flag(flag)),
         }
     }
@@ -224,19 +231,19 @@ fn verb_arguments(
     Ok(VerbArguments {
         verb: next("VERB")?.to_string_lossy().into_owned(),
         program: next("PROGRAM")?.into(),
-        deadline: Duration::from_millis(number("DEADLINE", &next("DEADLINE")?)?),
+        deadline: Duration::from_millis(parse_value("DEADLINE", &next("DEADLINE")?)?),
         result: next("RESULT")?.into(),
         outcome: next("OUTCOME")?.into(),
-        file_bytes: number("FILE_BYTES", &next("FILE_BYTES")?)?,
+        file_bytes: parse_value("FILE_BYTES", &next("FILE_BYTES")?)?,
         lock: lock(next("LOCK")?),
         stream: next("STREAM").ok().and_then(|word| {
-            let mut ways = [Stream::In, Stream::Out].into_iter();
-            ways.find(|way| word == way.word())
+            let mut directions = [Stream::In, Stream::Out].into_iter();
+            directions.find(|direction| word == direction.word())
         }),
     })
 }
 
-/// A lock's path; empty = there is none.
+/// Parses the path of a lock file. An empty argument means no lock.
 fn lock(path: OsString) -> Option<PathBuf> {
     (!path.is_empty()).then(|| path.into())
 }
@@ -263,7 +270,7 @@ fn call_arguments(
         match argument.as_str() {
             "--changing" => call.changing = true,
             "--kill-after-ms" => {
-                call.kill_after = Some(Duration::from_millis(number(&argument, &value()?)?));
+                call.kill_after = Some(Duration::from_millis(parse_value(&argument, &value()?)?));
             }
             "--root" => call.paths = Paths::below(value()?.into()),
             _ => {
@@ -278,7 +285,7 @@ fn call_arguments(
     Ok(call)
 }
 
-fn number<T: std::str::FromStr>(flag: &str, value: &OsString) -> Result<T, ArgumentError> {
+fn parse_value<T: std::str::FromStr>(flag: &str, value: &OsString) -> Result<T, ArgumentError> {
     let value = value.to_string_lossy();
     value.parse().map_err(|_| ArgumentError::Value {
         flag: flag.to_owned(),
@@ -290,36 +297,39 @@ fn number<T: std::str::FromStr>(flag: &str, value: &OsString) -> Result<T, Argum
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> Result<Command, ArgumentError> {
+    fn parse_line(text: &str) -> Result<Command, ArgumentError> {
         parse(text.split_whitespace().map(OsString::from))
     }
 
     #[test]
-    fn settings_survive_the_way_to_a_child() {
-        let Ok(Command::Keeper(given)) =
-            of("keeper --listen 127.0.0.1:9 --silence-ms 700 --root /t")
+    fn settings_round_trip_through_arguments() {
+        let Ok(Command::Supervisor(given)) =
+            parse_line("keeper --listen 127.0.0.1:9 --silence-ms 700 --root /t")
         else {
             panic!()
         };
         let again = settings(given.to_arguments().into_iter()).unwrap();
         assert_eq!(again.listen, "127.0.0.1:9".parse().unwrap());
-        assert_eq!(again.silence, Duration::from_millis(700));
+        assert_eq!(again.ping_timeout, Duration::from_millis(700));
         assert_eq!(again.paths.root(), given.paths.root());
     }
 
     #[test]
-    fn wrong_arguments_are_named() {
+    fn errors_name_the_invalid_argument() {
         assert_eq!(
-            of("keeper --listen here").unwrap_err().to_string(),
-            "`here` is no value of --listen"
+            parse_line("keeper --listen here").unwrap_err().to_string(),
+            "invalid value `here` for --listen"
         );
-        assert_eq!(of("fly").unwrap_err().to_string(), "unknown command `fly`");
         assert_eq!(
-            of("install").unwrap_err().to_string(),
+            parse_line("fly").unwrap_err().to_string(),
+            "unknown command `fly`"
+        );
+        assert_eq!(
+            parse_line("install").unwrap_err().to_string(),
             "DIRECTORY is missing"
         );
         assert_eq!(
-            of("keeper --root").unwrap_err().to_string(),
+            parse_line("keeper --root").unwrap_err().to_string(),
             "unknown flag `--root`, or its value is missing"
         );
     }

@@ -1,10 +1,10 @@
-//! What the kernel says of the container, with control groups of version 2 or 1.
+//! Reads the container's resource limits and usage from cgroup v2 or v1.
 
 use std::fs::read_to_string;
 
 use crate::paths::Paths;
 
-/// Version 1 says "no limit" by a number above this.
+/// In cgroup v1, a limit of at least this many bytes means unlimited.
 const UNLIMITED: u64 = 1 << 60;
 
 fn read(paths: &Paths, file: &str) -> Option<String> {
@@ -21,7 +21,7 @@ fn field(paths: &Paths, file: &str, key: &str) -> Option<u64> {
     lines.find(|(name, _)| *name == key)?.1.parse().ok()
 }
 
-/// The memory limit in bytes, where there is one.
+/// The memory limit in bytes, if any.
 pub fn memory_limit(paths: &Paths) -> Option<u64> {
     let limit =
         number(paths, "memory.max").or_else(|| number(paths, "memory/memory.limit_in_bytes"));
@@ -42,7 +42,7 @@ pub fn memory_used(paths: &Paths) -> Option<u64> {
     })
 }
 
-/// Microseconds of CPU since the container began.
+/// CPU time in microseconds used since the container started.
 pub fn cpu_microseconds(paths: &Paths) -> Option<u64> {
     field(paths, "cpu.stat", "usage_usec")
         .or_else(|| Some(number(paths, "cpuacct/cpuacct.usage")? / 1000))

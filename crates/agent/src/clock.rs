@@ -1,8 +1,8 @@
-//! The clock by which keeper and pilot measure deadlines.
+//! The clock that the supervisor and the runtime use for deadlines.
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Milliseconds of a clock that never goes back and also counts while the machine sleeps.
+/// Monotonic time in milliseconds, including time during which the machine was suspended.
 pub fn now_ms() -> u64 {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| {
         u64::try_from(time.tv_sec()).unwrap_or(0) * 1000

@@ -14,12 +14,16 @@ pub fn encode(bytes: &[u8]) -> String {
         })
 }
 
-/// A random name of 16 digits.
+/// Generates a random name of 16 hexadecimal digits.
+///
+/// # Errors
+///
+/// Fails if the system's random number generator is unavailable.
 pub fn random_name() -> std::io::Result<String> {
     let mut bytes = [0; 8];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| std::io::Error::other("the system gives no random numbers"))?;
+        .map_err(|_| std::io::Error::other("the system's random number generator failed"))?;
     Ok(encode(&bytes))
 }
 

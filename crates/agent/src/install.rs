@@ -1,5 +1,5 @@
-//! `install`: copies this binary into the volume that it is started from. Invariant: a half copy is
-//! never in place.
+//! The `install` subcommand: atomically copies this binary into the volume from which the member's
+//! container runs the agent.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copy_is_whole_and_executable() {
+    fn the_copy_is_complete_and_executable() {
         let directory = tempfile::tempdir().unwrap();
         copy(directory.path()).unwrap();
         let copied = std::fs::metadata(directory.path().join("backlot-agent")).unwrap();

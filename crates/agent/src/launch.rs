@@ -1,9 +1,10 @@
-//! `launch`: stands between the keeper and the engine, and lasts as long as anything of the engine.
+//! The `launch` subcommand: a wrapper process between the supervisor and the engine.
 //!
-//! It holds the volume's lock, gives the engine a session of its own, makes it the kernel's first
-//! choice when memory runs out, passes signals on, and ends as the engine ended. Invariants: the
-//! lock is held as long as any process that the engine started is there, also when the engine
-//! closed the descriptors that it inherited; it inherits nothing of the agent but that lock.
+//! The launcher holds the volume lock, starts a new session, makes the engine the OOM killer's
+//! first choice, forwards signals and exits with the engine's status.
+//!
+//! Invariants: the lock is held until every engine process has exited, even if the engine closes
+//! its inherited descriptors. The engine inherits nothing from the agent except that lock.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -18,16 +19,16 @@ use crate::{process, volume_lock};
 
 /// How far the engine's `oom_score_adj` is above the agent's.
 const OOM_SCORE_STEP: i32 = 10;
-/// Signals that the engine gets instead of this process.
-const PASSED_ON: [i32; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+/// Signals that are forwarded to the engine.
+const FORWARDED_SIGNALS: [i32; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 /// Exit code when the engine was not started.
 const NOT_STARTED: u8 = 127;
 
-/// Runs the engine and ends as it ends, after everything that it started.
+/// Runs the engine and exits with its status after all its descendants have exited.
 pub fn run(launch: &LaunchArguments) -> ExitCode {
     match run_engine(launch) {
         Ok((Some(code), _)) => ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)),
-        Ok((None, signal)) => end_by(signal.unwrap_or(nix::libc::SIGKILL)),
+        Ok((None, signal)) => exit_by_signal(signal.unwrap_or(nix::libc::SIGKILL)),
         Err(error) => {
             eprintln!("the engine cannot be started: {error}");
             ExitCode::from(NOT_STARTED)
@@ -37,21 +38,20 @@ pub fn run(launch: &LaunchArguments) -> ExitCode {
 
 /// Exit code or signal of the engine's main process.
 fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::error::Error>> {
-    let (program, arguments) = launch.argv.split_first().ok_or("it has no program")?;
+    let (program, arguments) = launch.argv.split_first().ok_or("argv is empty")?;
     let lock = match &launch.lock {
         Some(path) => volume_lock::take(path)?,
         None => None,
     };
-    // Most engines keep it open. Then it is held even by one that the kernel cannot end yet
-    // because its disk hangs.
+    // Most engines keep the inherited lock open. The lock then stays held even by a killed engine
+    // that is still blocked on a hung disk.
     lock.iter().try_for_each(volume_lock::share)?;
     let _ = nix::unistd::setsid();
     nix::sys::prctl::set_child_subreaper(true)?;
     raise_oom_score();
     process::lower_priority();
-    // From here on signals are handled, and what is handled here is the default again in the
-    // engine.
-    let mut signals = Signals::new(PASSED_ON.iter().chain(&[SIGCHLD]))?;
+    // Signals that are handled here are reset to their default action in the engine.
+    let mut signals = Signals::new(FORWARDED_SIGNALS.iter().chain(&[SIGCHLD]))?;
     SigSet::all().thread_unblock()?;
     let child = Command::new(program)
         .args(arguments)
@@ -72,9 +72,9 @@ fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::err
     Ok(end)
 }
 
-/// Ends this process by the signal that ended the engine, so that the keeper sees the same.
-fn end_by(signal: i32) -> ExitCode {
-    // One core dump is enough.
+/// Re-raises the signal that killed the engine, so that the supervisor sees the same status.
+fn exit_by_signal(signal: i32) -> ExitCode {
+    // Avoid a second core dump in addition to the engine's.
     let _ = nix::sys::prctl::set_dumpable(false);
     let _ = signal_hook::low_level::emulate_default_handler(signal);
     ExitCode::FAILURE

@@ -1,24 +1,34 @@
 //! The agent: the first process of every database member.
 //!
-//! One binary, several processes. The *keeper* (PID 1) starts and reaps, the *pilot* does
-//! everything that can fail, and a small process per verb call makes sure that nothing of the call
-//! outlives it. Invariant: whatever happens to the pilot, the engine's process is touched by nobody
-//! but the keeper.
+//! One binary runs as several processes (ADR 3). The [`supervisor`] (PID 1) starts and reaps
+//! processes. The [`runtime`] does all work that can fail, and can restart while the engine runs. A
+//! small wrapper process per verb call ensures that no process outlives the call.
+//!
+//! The subcommands and metrics of the supervisor and the runtime are named `keeper` and `pilot`.
+//!
+//! # Examples
+//!
+//! ```
+//! use backlot_agent::args::{self, Command};
+//!
+//! let command = args::parse(["version".into()].into_iter());
+//! assert!(matches!(command, Ok(Command::Version)));
+//! ```
 
 pub mod args;
-pub mod by_hand;
 pub mod cgroup;
 pub mod clock;
 pub mod hex;
 pub mod install;
-pub mod keeper;
 pub mod launch;
 pub mod log;
+pub mod manual_call;
 pub mod paths;
-pub mod pilot;
 pub mod probe;
 pub mod process;
 pub mod protocol;
+pub mod runtime;
+pub mod supervisor;
 pub mod verb_process;
 pub mod volume_lock;
 
@@ -30,17 +40,17 @@ use args::Command;
 /// Version of this build, as `status.agent.version` shows it.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Parses the arguments and runs the process they ask for.
+/// Parses the arguments and runs the subcommand.
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     match args::parse(arguments) {
-        Ok(Command::Keeper(settings)) => keeper::run(&settings),
-        Ok(Command::Pilot(settings)) => pilot::run(settings),
-        Ok(Command::Inspect(settings)) => pilot::api::inspect::run(&settings),
+        Ok(Command::Supervisor(settings)) => supervisor::run(&settings),
+        Ok(Command::Runtime(settings)) => runtime::run(settings),
+        Ok(Command::Inspect(settings)) => runtime::api::inspect::run(&settings),
         Ok(Command::Probe(settings)) => probe::run(&settings.paths),
-        Ok(Command::Status(settings)) => pilot::api::local::print(&settings.paths),
+        Ok(Command::Status(settings)) => runtime::api::local::print(&settings.paths),
         Ok(Command::Install(directory)) => install::run(&directory),
         Ok(Command::RunVerb(call)) => verb_process::run(&call),
-        Ok(Command::Call(arguments)) => by_hand::run(&arguments),
+        Ok(Command::Call(arguments)) => manual_call::run(&arguments),
         Ok(Command::Launch(launch)) => launch::run(&launch),
         Ok(Command::Version) => {
             println!(

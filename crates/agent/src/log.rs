@@ -14,12 +14,13 @@ use backlot_standard::layout::env;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use serde_json::{Map, Value};
 
-/// Longest line that a pipe takes at once, so that lines of several processes do not mix.
+/// Largest atomic write to a pipe. Lines up to this size are never interleaved between processes.
 pub const ATOMIC_BYTES: usize = 4096;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
-/// By the pod template; in the process around a verb, by that verb's environment.
-static WHO: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
+/// Database and member name for each line. Set by the pod template or, in the verb wrapper, by the
+/// verb's environment.
+static IDENTITY_FIELDS: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
     let fields = [
         ("database", [env::DATABASE, "DB_CLUSTER_NAME"]),
         ("member", [env::MEMBER, "DB_SELF_ID"]),
@@ -32,16 +33,16 @@ static WHO: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
     };
     fields.into_iter().filter_map(read).collect()
 });
-static OWN: OnceLock<Option<File>> = OnceLock::new();
+static STDERR_PIPE: OnceLock<Option<File>> = OnceLock::new();
 
-/// How much a line matters.
+/// Severity of a log line.
 #[derive(Clone, Copy, Debug)]
 pub enum Level {
     /// Normal events.
     Info,
-    /// Something that a person may want to look at.
+    /// A problem that may need attention.
     Warn,
-    /// Something that keeps the member from working.
+    /// A problem that prevents the member from working.
     Error,
 }
 
@@ -66,7 +67,7 @@ pub fn line(source: &str, fields: Map<String, Value>) -> String {
     let mut record = Map::new();
     record.insert("time".into(), timestamp().into());
     record.insert("source".into(), source.into());
-    record.extend(WHO.iter().cloned());
+    record.extend(IDENTITY_FIELDS.iter().cloned());
     record.extend(fields);
     let mut text = Value::Object(record).to_string();
     text.push('\n');
@@ -94,11 +95,14 @@ pub fn emit(text: &str) {
     }
 }
 
-/// Writes at most [`ATOMIC_BYTES`] to standard error without ever blocking: all of it, or
-/// `WouldBlock`.
+/// Atomically writes up to [`ATOMIC_BYTES`] to standard error without blocking.
+///
+/// # Errors
+///
+/// Fails if the log is full (`WouldBlock`) or closed.
 pub fn write(piece: &[u8]) -> io::Result<usize> {
     let piece = &piece[..piece.len().min(ATOMIC_BYTES)];
-    if let Some(own) = OWN.get_or_init(open_own) {
+    if let Some(own) = STDERR_PIPE.get_or_init(reopen_stderr) {
         return (&mut &*own).write(piece);
     }
     let stderr = io::stderr();
@@ -109,10 +113,10 @@ pub fn write(piece: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// A pipe opened anew, so that non-blocking holds for this process only; the open file behind
-/// descriptor 2 is shared with every other process of the container. `None`: no pipe, or not
-/// allowed to.
-fn open_own() -> Option<File> {
+/// Reopens standard error, so that non-blocking mode affects only this process. Descriptor 2 shares
+/// its flags with every process in the container. Returns `None` if standard error is not a pipe or
+/// cannot be reopened.
+fn reopen_stderr() -> Option<File> {
     use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
     let path = "/proc/self/fd/2";
     std::fs::metadata(path)
@@ -125,7 +129,7 @@ fn open_own() -> Option<File> {
         .ok()
 }
 
-/// Present time, RFC 3339 with milliseconds.
+/// Current time, RFC 3339 with milliseconds.
 pub fn timestamp() -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -133,7 +137,7 @@ pub fn timestamp() -> String {
     format_time(now.as_secs(), now.subsec_millis())
 }
 
-/// Present time in Unix seconds.
+/// Current time in Unix seconds.
 pub fn unix_seconds() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

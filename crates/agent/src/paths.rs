@@ -1,5 +1,4 @@
-//! Where things lie, as `backlot_standard::layout` says; tests put everything below a directory of
-//! their own.
+//! Paths defined by `backlot_standard::layout`. Tests relocate them below a temporary directory.
 
 use std::path::{Path, PathBuf};
 
@@ -18,12 +17,12 @@ impl Paths {
         Self { root: Some(root) }
     }
 
-    /// The other root, when there is one.
+    /// The alternative root, if any.
     pub fn root(&self) -> Option<&Path> {
         self.root.as_deref()
     }
 
-    /// The real place of an absolute path of the container.
+    /// Resolves an absolute container path against the root.
     pub fn at(&self, path: &str) -> PathBuf {
         match &self.root {
             Some(root) if !Path::new(path).starts_with(root) => {
@@ -53,17 +52,18 @@ impl Paths {
         self.run().join("secrets")
     }
 
-    /// The agent's own directory on tmpfs: what must outlive a pilot but not the pod.
+    /// The agent's directory on tmpfs, for state that must survive a runtime restart but not the
+    /// pod.
     pub fn session(&self) -> PathBuf {
         self.run().join(layout::STATE_DIR)
     }
 
-    /// Socket on which the pilot answers the kubelet's liveness probe.
+    /// Socket on which the runtime answers the kubelet's liveness probe.
     pub fn probe(&self) -> PathBuf {
         self.session().join("probe")
     }
 
-    /// Socket on which it gives its report.
+    /// Socket on which the runtime serves the member's status.
     pub fn status(&self) -> PathBuf {
         self.session().join("status")
     }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_root_is_put_before_a_path_once() {
+    fn the_root_is_prepended_only_once() {
         let paths = Paths::below("/tmp/t".into());
         assert_eq!(paths.at("/run/db"), Path::new("/tmp/t/run/db"));
         assert_eq!(paths.at("/tmp/t/run/db"), Path::new("/tmp/t/run/db"));

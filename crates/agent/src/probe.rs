@@ -1,8 +1,8 @@
-//! `probe`: whether the pilot's loop runs, asked over a socket on the member's tmpfs. The kubelet's
-//! liveness probe.
+//! The `probe` subcommand: the kubelet's liveness probe. Checks the runtime's event loop over a
+//! Unix socket on tmpfs.
 //!
-//! Invariant: the answer does not depend on the network, so that nobody who floods the agent's port
-//! has members restarted.
+//! Invariant: the probe does not use the network, so flooding the agent's port cannot cause
+//! restarts.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
@@ -15,16 +15,16 @@ use tokio::net::UnixListener;
 
 use crate::paths::Paths;
 
-/// Time for the answer, within the probe's own in the pod template.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Response timeout. Must be below the probe's timeout in the pod template.
+const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER: &[u8] = b"alive\n";
 
-/// Asks; exit code 0 when the pilot answers in time.
+/// Exits with 0 if the runtime responds in time.
 pub fn run(paths: &Paths) -> ExitCode {
     match ask(&paths.probe()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("the pilot does not answer: {error}");
+            eprintln!("the agent runtime is not responding: {error}");
             ExitCode::FAILURE
         }
     }
@@ -32,11 +32,15 @@ pub fn run(paths: &Paths) -> ExitCode {
 
 fn ask(socket: &Path) -> io::Result<()> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.read_exact(&mut [0; ANSWER.len()])
 }
 
-/// The pilot's side: takes the socket over from an earlier pilot.
+/// Binds a Unix socket, replacing any socket left by a previous runtime.
+///
+/// # Errors
+///
+/// Fails if the old socket cannot be removed or the new socket cannot be bound.
 pub fn listen(socket: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -44,11 +48,11 @@ pub fn listen(socket: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// Answers everybody.
+/// Responds to every probe connection.
 pub async fn answer(listener: UnixListener) {
     loop {
         match listener.accept().await {
-            // So few bytes never wait for the reader.
+            // A write this small never blocks.
             Ok((mut stream, _)) => drop(stream.write_all(ANSWER).await),
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }

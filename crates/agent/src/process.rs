@@ -1,8 +1,9 @@
 //! Process trees, read from `/proc`.
 //!
-//! Groups and sessions do not bind processes (a child may leave them), parents do: with a subreaper
-//! above, every process that a tree ever started is found below it. Invariant: a signal to
-//! *everything* is sent by PID 1 only.
+//! Processes are tracked by parent, because a child can leave its process group or session. Below a
+//! subreaper, every descendant stays in the tree.
+//!
+//! Invariant: only PID 1 signals all processes with `kill(-1)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use nix::unistd::{Pid, getpid};
 
 use crate::log::{self, Level};
 
-/// Every process below `root` (without it), zombies left out, without the trees of `except`.
+/// All descendants of `root`, excluding zombies and the subtrees of `except`.
 pub fn descendants(root: Pid, except: &[Pid]) -> Vec<Pid> {
     let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for (pid, parent, state) in processes() {
@@ -39,11 +40,9 @@ pub fn descendants(root: Pid, except: &[Pid]) -> Vec<Pid> {
     found
 }
 
-/// Sends `SIGKILL` to every process below `root` but the trees of `except`; says how many there
-/// were.
-///
-/// They are stopped first, so that none can start another while the list is worked through. Callers
-/// repeat until 0.
+/// Sends `SIGKILL` to the descendants of `root`, except the subtrees of `except`, and returns their
+/// number. Stops the processes first, so that they cannot fork. Callers repeat until the result is
+/// 0.
 pub fn kill_descendants(root: Pid, except: &[Pid]) -> usize {
     let found = descendants(root, except);
     for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
@@ -57,7 +56,7 @@ pub fn kill_descendants(root: Pid, except: &[Pid]) -> usize {
 /// How a process ended: exit code, or signal.
 pub type End = (Option<i32>, Option<i32>);
 
-/// How a process ended, for people.
+/// Formats an exit status for a message.
 pub fn describe_end(end: End) -> String {
     match end {
         (Some(code), _) => format!("exit code {code}"),
@@ -66,8 +65,7 @@ pub fn describe_end(end: End) -> String {
     }
 }
 
-/// Reaps what has ended below this process, a subreaper; gives the end of `main` when it was among
-/// it.
+/// Reaps exited children without blocking. Returns the exit status of `main` if it was reaped.
 pub fn reap(main: Option<Pid>) -> Option<End> {
     loop {
         match waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
@@ -84,8 +82,8 @@ pub fn reap(main: Option<Pid>) -> Option<End> {
     }
 }
 
-/// Kills everything below this process, a subreaper, until nothing is left; returns how many
-/// processes that took.
+/// Kills and reaps all descendants of this process, which must be a subreaper. Returns the number
+/// of kills.
 pub fn end_descendants() -> usize {
     let (mut killed, mut pause) = (0, Duration::from_millis(2));
     loop {
@@ -95,13 +93,13 @@ pub fn end_descendants() -> usize {
             return killed;
         }
         std::thread::sleep(pause);
-        // One that hangs in the kernel may take long.
+        // A process that is blocked in the kernel may take long to exit.
         pause = (pause * 3 / 2).min(Duration::from_millis(200));
     }
 }
 
-/// Kills everything below this process: as PID 1 in one system call, else (tests, developer
-/// machines) its own tree only.
+/// Kills all descendants. PID 1 uses one system call; other processes, as in tests, walk their
+/// tree.
 pub fn kill_everything() {
     let own = getpid();
     if own.as_raw() == 1 {
@@ -111,12 +109,13 @@ pub fn kill_everything() {
     }
 }
 
-/// Whether a process exists and is no zombie.
+/// Whether a process exists and is not a zombie.
 pub fn is_alive(pid: Pid) -> bool {
     read_stat(pid.as_raw()).is_some_and(|(_, state)| state != 'Z' && state != 'X')
 }
 
-/// Whether a process has been silent for more ticks than `limit`. One that waits for a CPU gets five times as long.
+/// Whether a process has been silent for more ticks than `limit`. One that waits for a CPU gets
+/// five times as long.
 pub fn is_unresponsive(pid: Pid, silent_ticks: u32, limit: u32) -> bool {
     let is_runnable = || read_stat(pid.as_raw()).is_some_and(|(_, state)| state == 'R');
     silent_ticks > limit && (silent_ticks > 5 * limit || !is_runnable())
@@ -137,10 +136,11 @@ pub fn has_active_thread(root: Pid) -> bool {
         .any(|(_, state)| matches!(state, 'R' | 'D'))
 }
 
-/// Gives this process and its future children the lowest CPU priority, so that they cannot starve the agent.
+/// Gives this process and its future children the lowest CPU priority, so that they cannot starve
+/// the agent.
 ///
-/// Priorities only rank the processes of one cgroup, so the container's share of the node is unchanged. Outside a
-/// member's container that does not hold, and nothing is changed.
+/// Priorities only rank the processes of one cgroup, so the container's share of the node is
+/// unchanged. Outside a member's container that does not hold, and nothing is changed.
 ///
 /// A failure is only logged, because an engine at normal priority is better than none.
 pub fn lower_priority() {

@@ -1,8 +1,8 @@
-//! What keeper and pilot say to each other over a socket pair: one JSON object a line.
+//! The protocol between supervisor and runtime: one JSON object per line over a socket pair.
 //!
-//! Frozen: an old keeper will run with a new pilot once pilots are replaced while the keeper stays
-//! (ADR 3). Messages and fields may be added with defaults, never changed or removed; both sides ignore
-//! lines that they do not know.
+//! The protocol is frozen, because in-place agent updates will run a new runtime under an old
+//! supervisor (ADR 3). Messages and fields may be added with defaults, but never changed or
+//! removed. Both sides ignore unknown messages.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,18 +10,18 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Longest line; a longer one ends the connection.
+/// Maximum line length. A longer line closes the connection.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// Pilot to keeper.
+/// A message from the runtime to the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum ToKeeper {
-    /// The pilot is at work.
+pub enum ToSupervisor {
+    /// The runtime has finished starting.
     Ready,
-    /// A sign of life; answered with the same number.
+    /// A liveness check, answered by `Pong`.
     Ping {
-        /// Number.
+        /// Sequence number.
         number: u64,
     },
     /// Start the engine. Answered by `Started` or `StartFailed`.
@@ -30,10 +30,10 @@ pub enum ToKeeper {
         argv: Vec<String>,
         /// The whole environment.
         env: BTreeMap<String, String>,
-        /// File of the volume's lock, which is held as long as anything of the engine lives.
+        /// The volume's lock file, which stays locked until all engine processes have exited.
         #[serde(default)]
         lock: Option<PathBuf>,
-        /// Texts to look for in the output.
+        /// Messages in the engine's output that indicate corrupt data.
         #[serde(default)]
         corruption_messages: Vec<String>,
     },
@@ -44,9 +44,10 @@ pub enum ToKeeper {
     },
     /// Kill the engine and everything that it started.
     KillEngine,
-    /// Kill everything when this time passes without another such message; absent = no deadline.
+    /// Set the fencing deadline. The supervisor kills all processes unless it is renewed in time.
     Deadline {
-        /// By [`now_ms`](crate::clock::now_ms), which both share: a message that comes late moves nothing.
+        /// Absolute time on the shared [`now_ms`](crate::clock::now_ms) clock, so that a delayed
+        /// message cannot extend the deadline. `None` clears the deadline.
         #[serde(default)]
         at: Option<u64>,
     },
@@ -54,11 +55,11 @@ pub enum ToKeeper {
     Exit,
 }
 
-/// Keeper to pilot.
+/// A message from the supervisor to the runtime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum ToPilot {
-    /// First message: what the keeper knows.
+pub enum ToRuntime {
+    /// The first message, with the supervisor's state.
     Hello(Hello),
     /// Answer to `Ping`.
     Pong {
@@ -69,36 +70,36 @@ pub enum ToPilot {
     Started(Running),
     /// The engine's process could not be started.
     StartFailed {
-        /// Why.
+        /// The cause.
         error: String,
     },
-    /// The engine ended, and everything that it had started.
+    /// The engine and all its descendants have exited.
     Exited(Ended),
-    /// The container is to end: stop the engine gracefully, then send `Exit`.
+    /// The container is terminating: stop the engine gracefully, then send `Exit`.
     Terminate,
 }
 
-/// What the keeper knows when a pilot starts.
+/// The supervisor's state when a runtime starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Hello {
-    /// Random name of this run of the container.
+    /// Random identifier of this run of the container.
     pub boot_id: String,
-    /// Number of this pilot within the run.
+    /// Number of runtime starts in this container.
     pub run: u64,
     /// The engine, when it runs.
     #[serde(default)]
     pub engine: Option<Running>,
-    /// Starts of the engine in this run of the container.
+    /// Number of engine starts in this container.
     #[serde(default)]
     pub starts: u32,
-    /// How the engine last ended.
+    /// The engine's last exit.
     #[serde(default)]
     pub last_exit: Option<Ended>,
-    /// Whether the container is to end.
+    /// Whether the container is terminating.
     #[serde(default)]
     pub terminating: bool,
-    /// Whether the keeper's deadline passed and it killed everything.
+    /// Whether the supervisor killed all processes because the fencing deadline passed.
     #[serde(default)]
     pub fenced: bool,
 }
@@ -109,17 +110,17 @@ pub struct Hello {
 pub struct Running {
     /// Process id.
     pub pid: i32,
-    /// Number of this start in this run of the container.
+    /// The engine's start count in this container.
     pub starts: u32,
-    /// Unix seconds.
+    /// Start time in Unix seconds.
     pub at: i64,
 }
 
-/// An engine that ended.
+/// An engine that has exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ended {
-    /// Number of the start that ended.
+    /// The engine's start count in this container.
     pub starts: u32,
     /// Exit code.
     #[serde(default)]
@@ -127,7 +128,7 @@ pub struct Ended {
     /// Signal number.
     #[serde(default)]
     pub signal: Option<i32>,
-    /// Unix seconds.
+    /// Exit time in Unix seconds.
     pub at: i64,
     /// Last lines of output.
     pub output_tail: String,
@@ -136,28 +137,28 @@ pub struct Ended {
     pub reported_corruption: bool,
 }
 
-/// A message as a line.
+/// Encodes a message as a JSON line.
 pub fn encode(message: &impl Serialize) -> Vec<u8> {
     let mut line = serde_json::to_vec(message).unwrap_or_default();
     line.push(b'\n');
     line
 }
 
-/// Collects bytes and gives whole lines as messages.
+/// Buffers received bytes and decodes complete lines.
 #[derive(Debug, Default)]
 pub struct Lines {
     buffer: Vec<u8>,
 }
 
 impl Lines {
-    /// Adds what was read; false when a line is too long.
+    /// Appends received bytes. Returns false if a line is too long.
     #[must_use]
     pub fn extend(&mut self, bytes: &[u8]) -> bool {
         self.buffer.extend_from_slice(bytes);
         self.buffer.len() <= MAX_LINE_BYTES || self.buffer.contains(&b'\n')
     }
 
-    /// The next message; lines that are no known message are skipped.
+    /// Returns the next message, skipping unknown and invalid lines.
     pub fn take<T: DeserializeOwned>(&mut self) -> Option<T> {
         while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = self.buffer.drain(..=end).collect();
@@ -175,18 +176,18 @@ mod tests {
 
     #[test]
     fn the_wire_format_is_frozen() {
-        let line = |message: &ToKeeper| String::from_utf8(encode(message)).unwrap();
-        assert_eq!(line(&ToKeeper::Ready), "{\"is\":\"ready\"}\n");
+        let line = |message: &ToSupervisor| String::from_utf8(encode(message)).unwrap();
+        assert_eq!(line(&ToSupervisor::Ready), "{\"is\":\"ready\"}\n");
         assert_eq!(
-            line(&ToKeeper::Ping { number: 7 }),
+            line(&ToSupervisor::Ping { number: 7 }),
             "{\"is\":\"ping\",\"number\":7}\n"
         );
         assert_eq!(
-            line(&ToKeeper::Deadline { at: Some(9) }),
+            line(&ToSupervisor::Deadline { at: Some(9) }),
             "{\"is\":\"deadline\",\"at\":9}\n"
         );
         assert_eq!(
-            String::from_utf8(encode(&ToPilot::Started(Running {
+            String::from_utf8(encode(&ToRuntime::Started(Running {
                 pid: 4,
                 starts: 1,
                 at: 2
@@ -204,9 +205,12 @@ mod tests {
                 b"{\"is\":\"dance\"}\nnonsense\n{\"is\":\"ready\",\"later\":1}\n{\"is\":\"pi"
             )
         );
-        assert_eq!(lines.take::<ToKeeper>(), Some(ToKeeper::Ready));
-        assert_eq!(lines.take::<ToKeeper>(), None);
+        assert_eq!(lines.take::<ToSupervisor>(), Some(ToSupervisor::Ready));
+        assert_eq!(lines.take::<ToSupervisor>(), None);
         assert!(lines.extend(b"ng\",\"number\":1}\n"));
-        assert_eq!(lines.take::<ToKeeper>(), Some(ToKeeper::Ping { number: 1 }));
+        assert_eq!(
+            lines.take::<ToSupervisor>(),
+            Some(ToSupervisor::Ping { number: 1 })
+        );
     }
 }

@@ -1,9 +1,10 @@
-//! `run-verb`: runs one verb and ends with everything that the verb started.
+//! The `run-verb` subcommand: the wrapper process of one verb call.
 //!
-//! A process of its own for each call, subreaper of everything below it: whatever a verb forks, in
-//! whatever session, is found and killed when the verb ends, when its deadline passes, when its
-//! result grows beyond the limit, or when the pilot goes away (standard input is closed).
-//! Invariant: when this process has ended, nothing of the call is left.
+//! The wrapper is a subreaper, so it finds all descendants of the verb in any session. It kills
+//! them when the verb exits, the deadline passes, the result exceeds its size limit or the runtime
+//! closes standard input.
+//!
+//! Invariant: no process of the call outlives the wrapper.
 
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
@@ -24,22 +25,22 @@ use serde_json::Map;
 use signal_hook::consts::{SIGCHLD, SIGTERM};
 
 use crate::args::{Stream, VerbArguments};
-use crate::keeper::engine::set_nonblocking;
+use crate::supervisor::engine::set_nonblocking;
 use crate::volume_lock::{self, LockError};
 use crate::{log, process};
 
-/// Largest result file.
+/// Maximum size of the result file.
 pub const RESULT_BYTES: u64 = 1 << 20;
-/// Output forwarded to the log in one call (SPEC §11); a verb that is polled must say less.
+/// Maximum output logged per call (SPEC §11). Polled verbs have a lower limit.
 const LOG_BYTES: usize = 1 << 20;
 const POLLED_LOG_BYTES: usize = 64 * 1024;
-/// What a line costs beside its own bytes.
+/// Overhead of a log record, charged to the budget for each line.
 const RECORD_BYTES: usize = 160;
-/// Longest line forwarded; the rest of it is cut.
+/// Longer lines are truncated.
 const LINE_BYTES: usize = 2048;
-/// Last output kept for the error message of a verb that says nothing else.
+/// Trailing output retained as the error message of a verb that reports no error itself.
 const TAIL_BYTES: usize = 512;
-/// How often the size of the result is looked at.
+/// Interval at which the result file's size is checked.
 const WATCH_MS: u64 = 50;
 
 /// How a call ended.
@@ -48,9 +49,9 @@ const WATCH_MS: u64 = 50;
 pub struct CallEnd {
     /// Exit code of the verb.
     pub code: Option<i32>,
-    /// Signal that ended it.
+    /// The signal that terminated the verb.
     pub signal: Option<i32>,
-    /// Why it was killed, when it was.
+    /// Why the wrapper killed the verb, if it did.
     pub killed: Option<Killed>,
     /// Processes that the verb left behind and that were killed.
     pub leftovers: usize,
@@ -58,7 +59,7 @@ pub struct CallEnd {
     pub tail: String,
     /// Why the verb could not be started.
     pub start_error: Option<String>,
-    /// Somebody else works on the volume; the verb was not started.
+    /// Whether another container holds the volume lock.
     #[serde(default)]
     pub volume_in_use: bool,
 }
@@ -67,15 +68,15 @@ pub struct CallEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Killed {
-    /// Its time was over.
+    /// The call timed out.
     Deadline,
-    /// The pilot cancelled it, or went away.
+    /// The runtime cancelled the call or exited.
     Cancelled,
     /// The result file grew beyond [`RESULT_BYTES`].
     ResultTooLarge,
 }
 
-/// Runs the call; its end is written to `call.outcome`.
+/// Runs the call and writes its outcome to `call.outcome`.
 pub fn run(call: &VerbArguments) -> ExitCode {
     let end = match run_call(call) {
         Ok(end) => end,
@@ -145,33 +146,40 @@ fn run_call(call: &VerbArguments) -> std::io::Result<CallEnd> {
     Ok(end)
 }
 
-/// Signals are handled, never blocked: the verb would inherit that, and no `timeout` in it could end anything.
+/// Signals are handled rather than blocked. The verb would inherit a blocked mask, which breaks
+/// commands such as `timeout`.
 struct Signals {
-    news: UnixStream,
+    wakeups: UnixStream,
     terminated: Arc<AtomicBool>,
 }
 
 impl Signals {
     fn handle() -> std::io::Result<Self> {
-        let (news, wake) = UnixStream::pair()?;
-        news.set_nonblocking(true)?;
+        let (wakeups, wake) = UnixStream::pair()?;
+        wakeups.set_nonblocking(true)?;
         let terminated = Arc::new(AtomicBool::new(false));
         signal_hook::flag::register(SIGTERM, terminated.clone())?;
         for signal in [SIGTERM, SIGCHLD] {
             signal_hook::low_level::pipe::register(signal, wake.try_clone()?)?;
         }
         SigSet::all().thread_unblock()?;
-        Ok(Self { news, terminated })
+        Ok(Self {
+            wakeups,
+            terminated,
+        })
     }
 
-    /// Whether this process was asked to end.
+    /// Whether this process has received SIGTERM.
     fn is_terminated(&self) -> bool {
-        while (&self.news).read(&mut [0; 64]).is_ok_and(|read| read > 0) {}
+        while (&self.wakeups)
+            .read(&mut [0; 64])
+            .is_ok_and(|read| read > 0)
+        {}
         self.terminated.load(Ordering::SeqCst)
     }
 }
 
-/// Waits for the verb's end or a reason to end it.
+/// Waits until the verb exits or must be killed.
 fn watch(call: &VerbArguments, verb: Pid, signals: &Signals, forward: &mut Forward<'_>) -> CallEnd {
     let started = Instant::now();
     let mut end = CallEnd::default();
@@ -197,11 +205,11 @@ fn watch(call: &VerbArguments, verb: Pid, signals: &Signals, forward: &mut Forwa
     }
 }
 
-/// Waits for news, forwards output, and says whether the pilot ended the call.
+/// Waits for an event, forwards output and returns whether the call was cancelled.
 fn was_cancelled(signals: &Signals, forward: &mut Forward<'_>, wait: Duration) -> bool {
     let stdin = std::io::stdin();
     let mut descriptors = vec![
-        PollFd::new(signals.news.as_fd(), PollFlags::POLLIN),
+        PollFd::new(signals.wakeups.as_fd(), PollFlags::POLLIN),
         PollFd::new(stdin.as_fd(), PollFlags::POLLIN),
     ];
     if let Some(pipe) = &forward.pipe {
@@ -218,15 +226,15 @@ fn was_cancelled(signals: &Signals, forward: &mut Forward<'_>, wait: Duration) -
     if output {
         forward.read();
     }
-    let is_left = control
+    let is_closed = control
         && std::io::stdin()
             .lock()
             .read(&mut [0; 16])
             .is_ok_and(|read| read == 0);
-    is_left || signals.is_terminated()
+    is_closed || signals.is_terminated()
 }
 
-/// Takes the verb's output and forwards what is within the budget to the log.
+/// Forwards the verb's output to the log, up to a byte budget.
 struct Forward<'a> {
     verb: &'a str,
     operation: String,
@@ -251,7 +259,7 @@ impl<'a> Forward<'a> {
         })
     }
 
-    /// Reads what is there, at most a few buffers at once so that the deadline is met in a flood.
+    /// Reads a bounded amount of output, so that heavy output cannot delay the deadline.
     fn read(&mut self) {
         let mut buffer = [0; 16 * 1024];
         for _ in 0..64 {

@@ -1,9 +1,10 @@
-//! The volume's lock, `<first volume>/.backlot/lock`: two engines never work on the same data.
+//! The volume lock, `<first volume>/.backlot/lock`, prevents two engines from using the same data.
 //!
-//! `ReadWriteOnce` means one node, not one pod. When a pod is deleted by force, its container may
-//! live on while its successor mounts the same volume. Invariant: whoever touches the data holds
-//! the lock, and the kernel gives it back when the last process that has it open has ended,
-//! however that ended.
+//! `ReadWriteOnce` restricts a volume to one node, not one pod. The container of a force-deleted
+//! pod may keep running while its replacement mounts the same volume.
+//!
+//! Invariant: data is accessed only under the lock. The kernel releases the lock when the last
+//! process that has the file open exits for any reason.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -14,28 +15,32 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 /// File name in the agent's state directory.
 pub const FILE: &str = "lock";
 
-/// Why the lock is not ours.
+/// Why the lock could not be acquired.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Somebody else holds it.
+    /// Another process holds the lock.
     #[error(
-        "another container still works on this volume, mostly the one of a pod that was deleted \
-         by force; the member goes on by itself when that has ended. If it does not end, stop it \
-         on its node, or restart the node"
+        "another container is still using this volume, usually that of a force-deleted pod. \
+         The member continues automatically when that container exits. If it does not exit, \
+         stop it on its node or restart the node"
     )]
     InUse,
     /// The file cannot be opened or locked.
-    #[error("the lock {path} cannot be taken: {error}")]
+    #[error("cannot acquire the lock {path}: {error}")]
     File {
         /// The lock's file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         error: io::Error,
     },
 }
 
-/// Takes the lock without waiting. It lasts until the file is closed, here and in every process
-/// that inherited it. `None`: this file system has no locks, so nothing can be said.
+/// Acquires the lock without blocking. The lock is held until this process and all processes that
+/// inherited the file have closed it. Returns `None` if the file system does not support locks.
+///
+/// # Errors
+///
+/// Fails if another process holds the lock, or the file cannot be opened or locked.
 pub fn take(path: &Path) -> Result<Option<File>, LockError> {
     let failed = |error| LockError::File {
         path: path.to_owned(),
@@ -53,6 +58,10 @@ pub fn take(path: &Path) -> Result<Option<File>, LockError> {
 }
 
 /// Lets processes that are started from now on inherit the lock.
+///
+/// # Errors
+///
+/// Fails if the close-on-exec flag cannot be cleared.
 pub fn share(lock: &File) -> io::Result<()> {
     fcntl(lock, FcntlArg::F_SETFD(FdFlag::empty()))?;
     Ok(())
@@ -63,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_at_a_time_holds_the_lock_and_its_end_frees_it() {
+    fn the_lock_is_exclusive_and_released_on_drop() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(FILE);
         let held = take(&path).unwrap();

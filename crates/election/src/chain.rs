@@ -1,57 +1,56 @@
-//! Which elections a member's data went through: whose copy is the most complete, and where two
-//! parted.
+//! The term history of a member's data. It determines which copy is the most up to date and whether
+//! two copies have diverged.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Epoch;
 
-/// How many elections are remembered; a member that was away for longer is cloned anew.
-const KEPT: usize = 64;
+/// Number of terms to retain. A member that has missed more terms is rebuilt.
+const MAX_TERMS: usize = 64;
 
-/// How much data a member has. Compared by the election after which the newest of it was written,
-/// then by length: a deposed leader's longer tail never wins.
+/// The end of a member's data. As in Raft, positions are ordered by term and then by offset, so the
+/// longer log of a deposed leader never wins.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Position {
-    /// Term of the leader that wrote the newest of it.
+    /// Term of the leader that wrote the newest data.
     pub term: Epoch,
-    /// The engine's own measure; grows with every write. Bytes or records.
+    /// Replication offset in the engine's own unit (bytes or records). Grows with every write.
     pub offset: u64,
 }
 
-/// The terms that data went through, each with the offset at which it began.
+/// The terms in which a member's data was written, each with its start offset.
 ///
-/// The same idea is the leader epoch cache of KIP-101, and the term of each entry of Raft's log.
+/// This corresponds to the leader epoch cache of KIP-101 and to the term of a Raft log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Chain(Vec<(Epoch, u64)>);
 
 impl Chain {
-    /// Where the newest term began.
+    /// Returns the newest term and its start offset.
     pub fn newest(&self) -> Option<(Epoch, u64)> {
         self.0.last().copied()
     }
 
-    /// The position of a copy that ends at `offset`. Terms that began later do not count: a follower
-    /// stores its leader's chain before it has the data.
+    /// Returns the position of a copy that ends at `offset`. Terms that start later are ignored,
+    /// because a follower stores its leader's chain before it receives the data.
     pub fn position(&self, offset: u64) -> Position {
         let term = self.reached(offset).last().map_or(0, |(term, _)| *term);
         Position { term, offset }
     }
 
-    /// The chain of a leader that is elected for `term` with data up to `offset`.
+    /// Returns the chain of a leader that is elected for `term` with data up to `offset`.
     #[must_use]
     pub fn extended(&self, term: Epoch, offset: u64) -> Self {
         let mut chain: Vec<_> = self.reached(offset).copied().collect();
         chain.push((term, offset));
-        Self(chain.split_off(chain.len().saturating_sub(KEPT)))
+        Self(chain.split_off(chain.len().saturating_sub(MAX_TERMS)))
     }
 
-    /// Whether a copy with this chain that ends at `offset` has anything that the data of `leader`
-    /// has not.
+    /// Whether a copy that has this chain and ends at `offset` contains data that `leader` lacks.
     ///
-    /// Both are the same up to the end of the last term that they share. To look at the first newer
-    /// term only is not enough: it misses the tail of a leader that was deposed at once.
+    /// Two copies are identical up to the end of the last term that they share. Checking only the
+    /// first newer term would miss the log tail of a leader that was deposed immediately.
     pub fn diverges(&self, offset: u64, leader: &Self) -> bool {
         let own: Vec<_> = self.reached(offset).collect();
         let Some(shared) = own.iter().rposition(|entry| leader.0.contains(entry)) else {
@@ -109,13 +108,13 @@ mod tests {
                 false,
             ),
             (
-                "a leader that lost at once",
+                "a leader that was deposed immediately",
                 chain(&[(1, 0), (3, 90)]),
                 95,
                 true,
             ),
             (
-                "one that won at the same place",
+                "a leader elected at the same offset",
                 chain(&[(1, 0), (5, 100)]),
                 101,
                 true,
@@ -136,7 +135,7 @@ mod tests {
         for term in 1..=100 {
             chain = chain.extended(term, term * 10);
         }
-        assert_eq!(chain.0.len(), KEPT);
+        assert_eq!(chain.0.len(), MAX_TERMS);
         assert_eq!(chain.newest(), Some((100, 1000)));
     }
 }

@@ -1,15 +1,17 @@
-//! What an election asks of the engine, and what must be known of it.
+//! The orders that the election gives to the engine, and the engine status that it depends on.
 //!
-//! What whoever carries orders out has to keep, because nothing here can notice a breach:
-//! - An engine that died is reported once as not running before any order is carried out again.
-//! - [`Order::Fence`] is done when a start by anybody would come up fenced as well. [`Order::Lead`] is
-//!   done when every connection of a follower is under the new rule for confirmations.
-//! - Data comes from the leader itself, never through another follower.
-//! - [`Engine::offset`] is unknown until all that survived is readable again, and while a full copy is
-//!   on its way. Where the engine begins to count anew, the caller adds up.
-//! - A leader's process that was started anew gives no data to followers before its next order: those
-//!   of an emptied leader would empty themselves.
-//! - Whoever ends the engine at its deadline also ends one that begins to take writes after it.
+//! The driver must guarantee the following, because this crate cannot detect a violation:
+//! - An engine that exited is reported as not running at least once before the next order is
+//!   applied.
+//! - [`Order::Fence`] is complete only when the engine would also be fenced after any restart.
+//! - [`Order::Lead`] is complete only when every follower connection uses the new [`Acks`].
+//! - Followers replicate directly from the leader, never through another follower.
+//! - [`Engine::offset`] is `None` until all surviving data is readable again, and during a full
+//!   copy. If the engine resets its offset, the driver reports the cumulative value.
+//! - A restarted leader process serves no data to followers before its next order. Otherwise the
+//!   followers of a leader that restarted empty would discard their data too.
+//! - The supervisor that kills the engine at the lease deadline also kills an engine that becomes
+//!   writable after the deadline.
 
 use std::collections::BTreeSet;
 
@@ -17,56 +19,57 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, MemberId};
 
-/// What the engine must become. Orders are numbered: whoever carries them out goes to the newest one
-/// from whatever the engine is, and reports its number.
+/// The desired role of the engine (SPEC.md §5.4).
+///
+/// Orders are numbered. The driver moves the engine from its current state to the newest order,
+/// then reports that order's number in [`Engine::order`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Order {
-    /// Takes no writes and receives nothing from any leader. A dead engine is fenced too, and then
-    /// started again. Its followers may go on reading from it.
+    /// Reject writes and replicate from no leader. An engine that is not running counts as fenced,
+    /// and is then restarted. Followers may continue to read from a fenced engine.
     #[default]
     Fence,
-    /// Receives all data of `leader`.
+    /// Replicate from `leader`.
     Follow {
-        /// Whom.
+        /// The member to replicate from.
         leader: MemberId,
-        /// The term that it leads.
+        /// The leader's term.
         term: Epoch,
-        /// Whether own data may be replaced, because it diverges or there is none.
+        /// Whether the local data may be replaced, because it has diverged or is missing.
         rebuild: bool,
     },
-    /// Takes writes.
+    /// Accept writes.
     Lead {
-        /// For the engine's own checks, and for people.
+        /// The leader's term, for the engine's own checks and for diagnostics.
         term: Epoch,
-        /// Which followers must have a write before it is done.
+        /// The acknowledgements that a write needs before it is committed.
         acks: Acks,
     },
 }
 
-/// Which followers must confirm a write before its client hears that it is done.
+/// The followers that must acknowledge a write before the engine reports success to the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acks {
-    /// How many of them.
+    /// Number of acknowledgements required.
     pub needed: usize,
-    /// Whose word counts. Fewer than `needed`: writes wait.
+    /// The followers whose acknowledgements count. Writes block if there are fewer than `needed`.
     pub from: BTreeSet<MemberId>,
 }
 
-/// What is known of the engine.
+/// The observed status of the engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Engine {
-    /// Number of the newest order that is carried out.
+    /// Number of the newest order that has been applied.
     pub order: u64,
-    /// Whether it runs.
+    /// Whether the engine is running.
     pub running: bool,
-    /// Up to where it has data that survives a power failure; read after the order was carried out. `None`:
-    /// not known.
+    /// End offset of the data that would survive a power failure, read after the order was applied.
+    /// `None` if unknown.
     pub offset: Option<u64>,
-    /// Term of the leader that it cannot follow with the data that it has: what comes next is not kept there
-    /// any more.
+    /// Term of a leader that no longer retains the log that this engine needs to catch up.
     pub too_far_behind: Option<Epoch>,
-    /// Term of the leader of whom the data is a whole copy.
+    /// Term of the leader from which a full copy was completed.
     pub copied_in: Option<Epoch>,
-    /// Whether it says that it cannot serve, with a full volume for example.
+    /// Whether the engine reports that it cannot serve, for example because its volume is full.
     pub unfit: bool,
 }

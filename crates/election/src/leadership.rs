@@ -1,12 +1,13 @@
-//! What a leader knows of the others.
+//! The leader's volatile state: follower progress, lease grants and pending changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::register::{Rule, leader_share};
+use crate::register::{CommitRule, leader_share};
 use crate::{Durability, Epoch, HeartbeatAck, MemberId, Millis, Register, Replica, Version};
 
-/// After how many leases a diverged copy is rebuilt though no other majority has all data, and for how many others
-/// wait until it is whole. Nothing that was confirmed under [`Durability::Async`] depends on the old copy.
+/// Returns two durations, in leases, that apply when no quorum has all data: how long a diverged
+/// copy waits before it is rebuilt anyway, and how long other copies wait for that rebuild.
+/// [`Durability::Async`] has no delay, because no guarantee depends on the old copy.
 const fn leases_to_rebuild(durability: Durability) -> (Millis, Millis) {
     match durability {
         Durability::Quorum => (40, 1800),
@@ -19,38 +20,40 @@ pub(crate) struct Leadership {
     pub since: Millis,
     pub heartbeat_at: Millis,
     pub peers: BTreeMap<MemberId, Peer>,
-    /// The rule of the newest value that a majority accepted; none before the first.
-    pub settled: Option<Rule>,
-    /// The next one: the same, or one step further.
-    pub next: Option<Rule>,
-    /// Since when that is so.
+    /// The commit rule of the newest register that a quorum has accepted. `None` until a quorum has
+    /// accepted this leader.
+    pub committed: Option<CommitRule>,
+    /// The next commit rule: the current rule, or a rule that differs by one step.
+    pub next: Option<CommitRule>,
+    /// When `next` was chosen.
     pub next_since: Millis,
-    /// What a majority of them must have before they vote.
+    /// The offset that a quorum of the next voters must reach before `next` is proposed.
     pub barrier: Option<u64>,
-    /// The higher epoch that it asks for, and who granted it.
+    /// The higher epoch that the leader has requested, and the voters that have promised it.
     pub renewal: Option<(Epoch, BTreeSet<MemberId>)>,
-    pub leaving: Option<Leaving>,
+    pub transfer: Option<Transfer>,
     pub writable: bool,
-    /// When it last waited for its own disk. The promotion timeout starts then.
+    /// When the leader last waited for its own disk. The promotion timeout starts then.
     pub stored_at: Millis,
     /// Each voter's newest `LeaseExtended`: when it was requested, and the lease granted.
     pub extensions: BTreeMap<MemberId, (Millis, Millis)>,
-    /// The version that last changed the lease, and the shortest lease of this leadership before it.
+    /// The version that last changed the lease, and the shortest lease of this leadership before
+    /// it.
     pub lease_change: Option<(Version, Millis)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub ack: HeartbeatAck,
-    /// Since when its copy is what it is to its leader.
+    /// When the peer's [`Replica`] state last changed.
     pub since: Millis,
 }
 
-/// Its engine gets fenced, then it resigns.
+/// A leadership transfer in progress. The leader fences its engine and then resigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Leaving {
+pub(crate) struct Transfer {
     pub successor: Option<MemberId>,
-    /// How long it waits until the successor has received everything.
+    /// Deadline for the successor to catch up.
     pub until: Millis,
 }
 
@@ -60,12 +63,12 @@ impl Leadership {
             since: now,
             heartbeat_at: now,
             peers: BTreeMap::new(),
-            settled: None,
+            committed: None,
             next: None,
             next_since: now,
             barrier: None,
             renewal: None,
-            leaving: None,
+            transfer: None,
             writable: false,
             stored_at: now,
             extensions: BTreeMap::new(),
@@ -73,8 +76,10 @@ impl Leadership {
         }
     }
 
-    /// Until when a majority of the voters helps nobody else: counted from when the heartbeats were
-    /// *sent* that they answered. A sole voter needs no lease.
+    /// Returns when the leader's lease expires. Until then, a quorum supports no other candidate.
+    ///
+    /// Each grant counts from the time that the acknowledged heartbeat was *sent*. The lease of a
+    /// sole voter never expires.
     pub(crate) fn lease_until(&self, leader: MemberId, register: &Register) -> Millis {
         let granted = |voter| {
             if voter == leader {
@@ -119,30 +124,30 @@ impl Leadership {
         self.heartbeat_at = now;
     }
 
-    /// Whether the member's confirmations count: it follows and lacks nothing.
+    /// Whether the member is [`Replica::InSync`], so that its acknowledgements count.
     pub(crate) fn in_sync(&self, member: MemberId) -> bool {
         let peer = self.peers.get(&member);
         peer.is_some_and(|peer| peer.ack.replica == Replica::InSync)
     }
 
-    /// Prepares a change to this rule.
-    pub(crate) fn prepare(&mut self, next: Rule, now: Millis) {
+    /// Starts a change to the commit rule `next`.
+    pub(crate) fn prepare(&mut self, next: CommitRule, now: Millis) {
         (self.next, self.next_since, self.barrier) = (Some(next), now, None);
-        // Who died a moment ago still looks well: they are asked once more.
+        // A member that has just failed still looks healthy, so request new acknowledgements.
         self.heartbeat_at = now;
     }
 
-    /// Whether a majority of the next voters has answered since they were chosen.
-    pub(crate) fn next_are_there(&self, leader: MemberId) -> bool {
+    /// Whether a quorum of the next voters has responded since the next rule was chosen.
+    pub(crate) fn next_quorum_responded(&self, leader: MemberId) -> bool {
         let answered = |peer: &Peer| peer.ack.sent >= self.next_since;
-        let is_there = |voter| voter == leader || self.peers.get(&voter).is_some_and(answered);
+        let is_reachable = |voter| voter == leader || self.peers.get(&voter).is_some_and(answered);
         let next = self.next.as_ref();
-        next.is_some_and(|next| next.voters.have_majority(is_there))
+        next.is_some_and(|next| next.voters.have_majority(is_reachable))
     }
 
-    /// Whether a majority of the next voters has everything that was confirmed under the old rule:
-    /// all that was `written` when the new one came in force.
-    pub(crate) fn next_have_all(&mut self, leader: MemberId, written: Option<u64>) -> bool {
+    /// Whether a quorum of the next voters has every write that was committed under the old rule.
+    /// The barrier is the leader's offset (`written`) at the time that the new rule took effect.
+    pub(crate) fn next_quorum_caught_up(&mut self, leader: MemberId, written: Option<u64>) -> bool {
         self.barrier = self.barrier.or(written);
         let has_all =
             |voter| voter == leader || self.in_sync(voter) && self.offset(voter) >= self.barrier;
@@ -150,29 +155,29 @@ impl Leadership {
         self.barrier.is_some() && next.is_some_and(|next| next.voters.have_majority(has_all))
     }
 
-    /// The rule by which writes are confirmed: while it changes, the stricter of both.
-    pub(crate) fn rule(&self) -> Option<&Rule> {
-        let settled = self.settled.as_ref()?;
+    /// Returns the effective commit rule. During a change, this is the stricter of the two rules.
+    pub(crate) fn rule(&self) -> Option<&CommitRule> {
+        let committed = self.committed.as_ref()?;
         Some(
             self.next
                 .as_ref()
-                .map_or(settled, |next| settled.stricter(next)),
+                .map_or(committed, |next| committed.stricter(next)),
         )
     }
 
-    /// The offset up to which the member had data when it was heard last.
+    /// Returns the offset that the member last reported.
     pub(crate) fn offset(&self, member: MemberId) -> Option<u64> {
         self.peers.get(&member).and_then(|peer| peer.ack.offset)
     }
 
-    /// Whether the member is in sync and answered within one lease.
+    /// Whether the member is in sync and has responded within one lease.
     pub(crate) fn is_ready(&self, member: MemberId, register: &Register, now: Millis) -> bool {
         let peer = self.peers.get(&member);
         self.in_sync(member) && peer.is_some_and(|peer| peer.ack.sent + register.lease >= now)
     }
 
-    /// Whether a copy may be replaced: only while a majority without it has all data, or, one after the other, if
-    /// that has not been so for long.
+    /// Whether the member's data may be replaced. A voter may be rebuilt while a quorum without it
+    /// has all data. If there is no such quorum for a long time, voters are rebuilt one at a time.
     pub(crate) fn may_rebuild(
         &self,
         member: MemberId,
@@ -186,20 +191,20 @@ impl Leadership {
         }
         let has_all =
             |voter| voter == leader || voter != member && self.is_ready(voter, register, now);
-        let (patience, time) = leases_to_rebuild(register.durability);
+        let (delay, timeout) = leases_to_rebuild(register.durability);
         let voters = || {
-            let answers = |peer: &Peer| peer.ack.sent + register.lease >= now;
-            let heard = self.peers.iter().filter(move |(_, peer)| answers(peer));
-            heard.filter(|(voter, _)| register.voters.contains(**voter))
+            let responds = |peer: &Peer| peer.ack.sent + register.lease >= now;
+            let responsive = self.peers.iter().filter(move |(_, peer)| responds(peer));
+            responsive.filter(|(voter, _)| register.voters.contains(**voter))
         };
-        let leases = |peer: &Peer| now.saturating_sub(peer.since) / register.pace();
-        // Its old copy may be the only other one until the new one is whole.
-        let is_copied =
-            |peer: &Peer| peer.ack.replica == Replica::CatchingUp && leases(peer) < time;
-        let waits = |peer: &Peer| peer.ack.replica == Replica::Diverged && leases(peer) >= patience;
+        let leases = |peer: &Peer| now.saturating_sub(peer.since) / register.base_interval();
+        // Until a running rebuild completes, the next voter may have the only other copy.
+        let is_copying =
+            |peer: &Peer| peer.ack.replica == Replica::CatchingUp && leases(peer) < timeout;
+        let waits = |peer: &Peer| peer.ack.replica == Replica::Diverged && leases(peer) >= delay;
         let first = voters().find(|(_, peer)| waits(peer));
-        let is_its_turn = first.is_some_and(|(first, _)| *first == member)
-            && !voters().any(|(_, peer)| is_copied(peer));
-        register.voters.have_majority(has_all) || is_its_turn
+        let is_next = first.is_some_and(|(first, _)| *first == member)
+            && !voters().any(|(_, peer)| is_copying(peer));
+        register.voters.have_majority(has_all) || is_next
     }
 }

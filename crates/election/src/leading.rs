@@ -1,34 +1,34 @@
-//! A member that leads.
+//! The leader role: promotion, heartbeats, epoch renewal and leadership transfer.
 
 use std::collections::BTreeSet;
 
-use crate::leadership::{Leadership, Leaving, Peer};
+use crate::leadership::{Leadership, Peer, Transfer};
 use crate::participant::{Effects, Participant, Promised, Role};
 use crate::{
     Acks, Chain, Claim, Durability, Epoch, Heartbeat, HeartbeatAck, MemberId, Message, Millis,
     Order, Promise, Register,
 };
 
-/// How many leases a leader's engine may take until it accepts writes.
+/// Number of leases within which a new leader's engine must become writable.
 const LEASES_TO_PROMOTE: Millis = 20;
-/// How much a successor may lack when a leader without need hands over, in the unit of offsets: bytes.
-const CLOSE: u64 = 16 << 20;
+/// A switchover starts only if the successor's replication lag is below this number of bytes.
+const MAX_SWITCHOVER_LAG: u64 = 16 << 20;
 
 impl Participant {
-    /// Does what is due as the leader.
+    /// Performs the leader's pending work after each input.
     pub(crate) fn lead(&mut self, now: Millis, out: &mut Effects) {
         self.renew(now, out);
-        let settled = self.settle();
-        self.give_up_if_needed(now);
-        if self.is_leaving() {
+        let committed = self.commit_register();
+        self.transfer_if_needed(now);
+        if self.is_transferring() {
             if self.may_resign(now) {
                 return self.resign(now, out);
             }
-            if self.hangs(now) {
+            if self.fence_timed_out(now) {
                 return self.step_down(now);
             }
         } else if self.begin_term(now, out) {
-            if settled {
+            if committed {
                 self.change_rule(now, out);
                 self.change_lease(now, out);
             }
@@ -37,53 +37,57 @@ impl Participant {
         self.send_heartbeats(now, out);
     }
 
-    /// Leaves if the engine died or does not come to take writes, or if nobody wants this leader any
-    /// more.
-    fn give_up_if_needed(&mut self, now: Millis) {
+    /// Starts a leadership transfer if the engine has exited, the promotion has timed out, or the
+    /// leader is the last voter that remains to be removed.
+    fn transfer_if_needed(&mut self, now: Millis) {
         let takes_writes = self.order_done() && matches!(self.order.1, Order::Lead { .. });
         let (runs, successor) = (self.engine.running, self.best_successor(now));
-        let unwanted = successor.is_some() && self.is_last_to_leave();
+        let is_removed = successor.is_some() && self.is_last_to_leave();
         let Some((leadership, register)) = self.leadership_mut() else {
             return;
         };
         leadership.writable |= takes_writes;
-        let patience = leadership.stored_at + LEASES_TO_PROMOTE * register.lease;
+        let deadline = leadership.stored_at + LEASES_TO_PROMOTE * register.lease;
         let lease = register.lease;
-        if leadership.leaving.is_some() {
-        } else if !runs || !leadership.writable && now >= patience {
-            self.leave(successor, now, now);
-        } else if unwanted {
-            self.leave(successor, now + lease, now);
+        if leadership.transfer.is_some() {
+        } else if !runs || !leadership.writable && now >= deadline {
+            self.begin_transfer(successor, now, now);
+        } else if is_removed {
+            self.begin_transfer(successor, now + lease, now);
         }
     }
 
-    /// Whether a majority has accepted the newest value.
-    fn settle(&mut self) -> bool {
+    /// Returns whether a quorum has accepted the newest register, and if so records its rule.
+    fn commit_register(&mut self) -> bool {
         let id = self.id;
         let Some((leadership, register)) = self.leadership_mut() else {
             return false;
         };
-        let has_it = |voter| {
+        let has_accepted = |voter| {
             let peer = leadership.peers.get(&voter);
             voter == id || peer.is_some_and(|peer| peer.ack.version >= register.version())
         };
-        let settled = register.voters.have_majority(has_it);
-        if settled {
-            leadership.settled = Some(register.rule());
-            self.votes_in_vain = 0;
+        let committed = register.voters.have_majority(has_accepted);
+        if committed {
+            leadership.committed = Some(register.rule());
+            self.failed_votes = 0;
         }
-        settled
+        committed
     }
 
-    /// Writes into the chain where its term begins, before the engine takes a write: but only after a
-    /// majority accepted it as the leader, so that no failed candidate's data looks newer than it is.
+    /// Appends the leader's term to the chain before the engine accepts a write. Returns whether
+    /// the term is in the chain.
+    ///
+    /// A quorum must accept the leader first. Otherwise the data of a failed candidate would look
+    /// newer than it is.
     fn begin_term(&mut self, now: Millis, out: &mut Effects) -> bool {
         let offset = self.engine.offset.filter(|_| self.is_fenced());
         let begun = self.chain_of_term().is_some();
         let Some((leadership, register)) = self.leadership_mut() else {
             return false;
         };
-        let (Some(offset), false) = (offset.filter(|_| leadership.settled.is_some()), begun) else {
+        let (Some(offset), false) = (offset.filter(|_| leadership.committed.is_some()), begun)
+        else {
             return begun;
         };
         let term = register.term;
@@ -93,7 +97,7 @@ impl Participant {
         true
     }
 
-    /// Its chain, once its own term is in it.
+    /// Returns the leader's chain if it already contains the leader's own term.
     fn chain_of_term(&self) -> Option<&Chain> {
         let (_, register) = self.leadership()?;
         let chain = &self.stored.chain;
@@ -103,28 +107,29 @@ impl Participant {
             .map(|_| chain)
     }
 
-    /// What holds for every write that is done from now on, and for every one before; `None`: this member does
-    /// not lead.
+    /// Returns the durability that is guaranteed for all past and future committed writes, or
+    /// `None` unless this member is a leader that a quorum has accepted.
     pub fn promises(&self) -> Option<Durability> {
         let (leadership, register) = self.leadership()?;
-        let settled = leadership.settled.as_ref()?.durability;
-        Some(if settled == register.durability {
-            settled
+        let committed = leadership.committed.as_ref()?.durability;
+        Some(if committed == register.durability {
+            committed
         } else {
             Durability::Async
         })
     }
 
-    /// The newest value, for others to see: a voter counts until a majority has accepted that it does not.
+    /// Returns the newest register for status reports. A removed voter is still listed until a
+    /// quorum has accepted its removal.
     pub fn register_to_report(&self) -> Option<Register> {
-        let settled = self.leadership().and_then(|(it, _)| it.settled.as_ref());
+        let committed = self.leadership().and_then(|(it, _)| it.committed.as_ref());
         let mut known = self.stored.register.clone()?;
-        let before = settled.iter().flat_map(|rule| rule.voters.iter());
+        let before = committed.iter().flat_map(|rule| rule.voters.iter());
         known.voters = known.voters.iter().chain(before).collect();
         Some(known)
     }
 
-    /// Lets the engine take writes, confirmed by whoever is in sync.
+    /// Orders the engine to accept writes, with acknowledgements from the in-sync voters.
     fn order_to_lead(&mut self) {
         let Some((leadership, register)) = self.leadership() else {
             return;
@@ -141,7 +146,7 @@ impl Participant {
             Durability::Async => Acks::default(),
         };
         let term = register.term;
-        self.give_order(Order::Lead { term, acks });
+        self.set_order(Order::Lead { term, acks });
     }
 
     fn send_heartbeats(&mut self, now: Millis, out: &mut Effects) {
@@ -151,12 +156,12 @@ impl Participant {
         if now < leadership.heartbeat_at {
             return;
         }
-        // Whoever waits for a successor to receive everything wants to know at once.
-        let hurry = if leadership.leaving.is_some() { 6 } else { 1 };
+        // During a transfer, poll faster to detect promptly that the successor has caught up.
+        let speedup = if leadership.transfer.is_some() { 6 } else { 1 };
         let interval = register
             .heartbeat()
             .min(leadership.shortest_lease(register) / 5);
-        leadership.heartbeat_at = now + (interval / hurry).max(1);
+        leadership.heartbeat_at = now + (interval / speedup).max(1);
         let Some((leadership, register)) = self.leadership() else {
             return;
         };
@@ -168,8 +173,8 @@ impl Participant {
                 sent: now,
                 chain: self.chain_of_term().cloned(),
                 rebuild: leadership.may_rebuild(member, self.id, register, now),
-                hands_over: (leadership.leaving)
-                    .is_some_and(|leaving| leaving.successor == Some(member)),
+                hands_over: (leadership.transfer)
+                    .is_some_and(|transfer| transfer.successor == Some(member)),
             };
             out.send(member, Message::Heartbeat(heartbeat));
         }
@@ -181,7 +186,7 @@ impl Participant {
         };
         let known = leadership.peers.get(&from);
         let age = |ack: &HeartbeatAck| (ack.sent, ack.version, ack.replica, ack.offset);
-        // Of an earlier leadership, or overtaken.
+        // Ignore acknowledgements from an earlier term and those that arrive out of order.
         if ack.version.0 < register.term || known.is_some_and(|peer| age(&peer.ack) > age(&ack)) {
             return;
         }
@@ -190,9 +195,11 @@ impl Participant {
         leadership.peers.insert(from, Peer { ack, since });
     }
 
-    /// A member promised a higher epoch to a candidate that did not win. The leader asks for a still
-    /// higher one, and goes on meanwhile: nobody's data or confirmations change. Not so a leader that no
-    /// majority has accepted yet: somebody else may have more data by now.
+    /// Handles a rejection by a voter that promised a higher epoch to a candidate that lost.
+    ///
+    /// The leader requests an even higher epoch and keeps leading, because no data or commit rule
+    /// changes. A leader that no quorum has accepted must not do this: another member may have
+    /// newer data by now.
     pub(crate) fn on_refused(
         &mut self,
         from: MemberId,
@@ -207,10 +214,10 @@ impl Participant {
         let claim = Claim::Renewal;
         let asked = leadership.renewal.as_ref().map(|(epoch, _)| *epoch);
         if let Some(epoch) = asked.filter(|epoch| promised < *epoch || to == id) {
-            // It has not heard of that, or its answer was lost.
+            // The voter has not received the request, or its response was lost.
             return out.send(from, Message::Prepare { epoch, claim });
         }
-        if to == id || promised <= register.epoch || leadership.settled.is_none() {
+        if to == id || promised <= register.epoch || leadership.committed.is_none() {
             return;
         }
         let epoch = promised + 1;
@@ -227,7 +234,7 @@ impl Participant {
         if let Role::Candidate(candidacy) = &mut self.role
             && vote.epoch == self.stored.promised.epoch
         {
-            return candidacy.count(from, vote);
+            return candidacy.record_vote(from, vote);
         }
         let Some((leadership, register)) = self.leadership_mut() else {
             return;
@@ -241,7 +248,7 @@ impl Participant {
         }
     }
 
-    /// Goes on in the higher epoch, once a majority granted it.
+    /// Moves the register to the requested higher epoch once a quorum has promised it.
     fn renew(&mut self, now: Millis, out: &mut Effects) {
         let Some((leadership, register)) = self.leadership_mut() else {
             return;
@@ -267,15 +274,16 @@ impl Participant {
         let Some((to, (leadership, register))) = to.zip(self.leadership()) else {
             return;
         };
-        // Writes stop until it has everything.
-        let missing = self.engine.offset.zip(leadership.offset(to));
-        let is_close = missing.is_some_and(|(own, its)| own.saturating_sub(its) < CLOSE);
+        // Writes are blocked until the successor has caught up, so its lag must be small.
+        let offsets = self.engine.offset.zip(leadership.offset(to));
+        let is_close =
+            offsets.is_some_and(|(own, peer)| own.saturating_sub(peer) < MAX_SWITCHOVER_LAG);
         if is_close && register.voters.contains(to) && leadership.is_ready(to, register, now) {
-            self.leave(Some(to), now + 2 * register.lease, now);
+            self.begin_transfer(Some(to), now + 2 * register.lease, now);
         }
     }
 
-    /// The voter that is ready and has the most data; preferably one that can serve.
+    /// Returns the ready voter with the highest offset, preferring voters that are able to serve.
     pub(crate) fn best_successor(&self, now: Millis) -> Option<MemberId> {
         let (leadership, register) = self.leadership()?;
         let voters = register.voters.iter();
@@ -289,30 +297,30 @@ impl Participant {
         ready.max_by_key(|voter| (is_fit(*voter), leadership.offset(*voter)))
     }
 
-    fn leave(&mut self, successor: Option<MemberId>, until: Millis, now: Millis) {
+    fn begin_transfer(&mut self, successor: Option<MemberId>, until: Millis, now: Millis) {
         if let Role::Leader(leadership) = &mut self.role {
-            leadership.leaving = Some(Leaving { successor, until });
+            leadership.transfer = Some(Transfer { successor, until });
             leadership.heartbeat_at = now;
-            self.give_order(Order::Fence);
+            self.set_order(Order::Fence);
         }
     }
 
-    fn is_leaving(&self) -> bool {
-        matches!(&self.role, Role::Leader(leadership) if leadership.leaving.is_some())
+    fn is_transferring(&self) -> bool {
+        matches!(&self.role, Role::Leader(leadership) if leadership.transfer.is_some())
     }
 
-    /// Whether the engine takes no writes any more, and the successor has all of them.
+    /// Whether the engine is fenced and the leader no longer needs to wait for its successor.
     fn may_resign(&self, now: Millis) -> bool {
         let Role::Leader(leadership) = &self.role else {
             return false;
         };
-        let Some(Leaving { successor, until }) = leadership.leaving else {
+        let Some(Transfer { successor, until }) = leadership.transfer else {
             return false;
         };
         let received = successor.is_none_or(|to| self.has_sent_all(to));
-        // What was confirmed is with a majority, which finds out who has the most.
-        let is_ended = !self.engine.running && self.promises() == Some(Durability::Quorum);
-        self.is_fenced() && (received || is_ended || now >= until)
+        // A quorum has every committed write, and the election finds the most up-to-date member.
+        let can_skip_wait = !self.engine.running && self.promises() == Some(Durability::Quorum);
+        self.is_fenced() && (received || can_skip_wait || now >= until)
     }
 
     fn has_sent_all(&self, to: MemberId) -> bool {
@@ -321,11 +329,11 @@ impl Participant {
         matches!(&self.role, Role::Leader(leadership) if has_all(leadership))
     }
 
-    /// Whether its engine cannot be ended: then the lease has to.
-    fn hangs(&self, now: Millis) -> bool {
+    /// Whether fencing the engine has timed out. The leader must then let its lease expire.
+    fn fence_timed_out(&self, now: Millis) -> bool {
         self.leadership().is_some_and(|(leadership, register)| {
-            let late = |leaving: Leaving| now >= leaving.until + 2 * register.lease;
-            leadership.leaving.is_some_and(late)
+            let is_overdue = |transfer: Transfer| now >= transfer.until + 2 * register.lease;
+            leadership.transfer.is_some_and(is_overdue)
         })
     }
 
@@ -333,17 +341,17 @@ impl Participant {
         let Some((leadership, register)) = self.leadership() else {
             return;
         };
-        let successor = leadership.leaving.and_then(|leaving| leaving.successor);
-        // One that lacks some is not preferred, as long as this member can tell how much it has.
-        let may_follow = |to: &MemberId| !self.engine.running || self.has_sent_all(*to);
-        let successor = successor.filter(may_follow);
-        let (epoch, patience) = (register.epoch, register.patience());
+        let successor = leadership.transfer.and_then(|transfer| transfer.successor);
+        // Do not nominate a lagging successor while this member can still report its own position.
+        let may_succeed = |to: &MemberId| !self.engine.running || self.has_sent_all(*to);
+        let successor = successor.filter(may_succeed);
+        let (epoch, timeout) = (register.epoch, register.patience());
         for voter in register.voters.iter().filter(|voter| *voter != self.id) {
             out.send(voter, Message::Resign { epoch, successor });
         }
         self.step_down(now);
         if successor.is_some() {
-            self.stand_after(patience, now);
+            self.campaign_after(timeout, now);
         }
     }
 }

@@ -1,21 +1,25 @@
 //! Changing the lease, and keeping it while a disk is slow.
 //!
-//! A member takes no step while it writes its state, and a write can take longer than a lease. Keepalive messages
-//! bridge that time. They rely only on state that is already on disk, and change nothing but timers.
+//! A member takes no step while it writes its state, and a write can take longer than a lease.
+//! Keepalive messages bridge that time. They rely only on state that is already on disk, and change
+//! nothing but timers.
 
 use crate::participant::{Effects, Participant, Role};
 use crate::{Claim, Epoch, MemberId, Message, Millis, Register, Stored};
 
-/// How often [`Participant::while_storing`] is called without a message.
+/// How often to call [`Participant::while_storing`] without a message.
 pub const KEEPALIVE_INTERVAL: Millis = 150;
-/// When it is called first: before the next voter's turn to stand for election.
+/// Delay before the first call of [`Participant::while_storing`]. It ends before the next voter's
+/// election timeout.
 pub const FIRST_KEEPALIVE: Millis = 25;
 
 impl Participant {
-    /// Returns the messages to send while a write is in progress. `durable` is the state before that write.
+    /// Returns the messages to send while a write is in progress. `durable` is the state before
+    /// that write.
     ///
-    /// Call it every [`KEEPALIVE_INTERVAL`] and for each received message. The message must still be passed to
-    /// [`Participant::step`] after the write. [`Participant::writable_until`] may advance.
+    /// Call it every [`KEEPALIVE_INTERVAL`] and for each received message. The message must still
+    /// be passed to [`Participant::step`] after the write. [`Participant::writable_until`] may
+    /// advance.
     pub fn while_storing(
         &mut self,
         durable: &Stored,
@@ -76,24 +80,26 @@ impl Participant {
         }
     }
 
-    /// An election is waiting for a disk. Its candidate keeps waiting, and no other member starts a competing one.
+    /// An election is waiting for a disk. Its candidate keeps waiting, and no other member starts a
+    /// competing one.
     fn on_vote_pending(&mut self, epoch: Epoch, now: Millis) {
         let promised = self.stored.promised.epoch;
         match self.role {
             Role::Candidate(_) if epoch == promised => {
                 self.postpone_election(Register::patience, now);
             }
-            Role::Follower | Role::Asking(_) if epoch >= promised => {
+            Role::Follower | Role::PreCandidate(_) if epoch >= promised => {
                 self.role = Role::Follower;
-                let planned = self.stand_at;
-                self.stand_after(self.register().map_or(0, Register::patience), now);
-                self.stand_at = self.stand_at.max(planned);
+                let planned = self.campaign_at;
+                self.campaign_after(self.register().map_or(0, Register::patience), now);
+                self.campaign_at = self.campaign_at.max(planned);
             }
-            Role::Follower | Role::Asking(_) | Role::Candidate(_) | Role::Leader(_) => {}
+            Role::Follower | Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {}
         }
     }
 
-    /// The lease that this voter honors for `leader`, whether or not the pending write survives a crash.
+    /// The lease that this voter honors for `leader`, whether or not the pending write survives a
+    /// crash.
     fn grantable_lease(&self, durable: &Stored, leader: MemberId, term: Epoch) -> Option<Millis> {
         let lease_in = |state: &Stored| {
             let has_voted = state.promised.to == Some(leader) && state.promised.epoch >= term;
@@ -102,10 +108,11 @@ impl Participant {
         Some(lease_in(durable)?.min(lease_in(&self.stored)?))
     }
 
-    /// Gives a chosen successor more time than other candidates, so that a busy one does not lose the switchover.
+    /// Gives a chosen successor more time than other candidates, so that a busy one does not lose
+    /// the switchover.
     pub(crate) fn wait_for_successor(&mut self, claim: Claim, now: Millis) {
         if matches!(claim, Claim::Succession { .. }) {
-            self.postpone_election(Register::pace, now);
+            self.postpone_election(Register::base_interval, now);
         }
     }
 
@@ -113,11 +120,11 @@ impl Participant {
     fn postpone_election(&mut self, duration: fn(&Register) -> Millis, now: Millis) {
         let lease = self.register().map_or(0, duration);
         self.lease.until = self.lease.until.max(now + lease);
-        self.stand_after(self.lease.until - now, now);
+        self.campaign_after(self.lease.until - now, now);
     }
 
-    /// Applies the lease that the view asks for. The leader obeys a shorter lease at once, so it waits for a moment
-    /// when its grants are fresh enough to outlast the change.
+    /// Applies the lease that the view asks for. The leader obeys a shorter lease at once, so it
+    /// waits for a moment when its grants are fresh enough to outlast the change.
     pub(crate) fn change_lease(&mut self, now: Millis, out: &mut Effects) {
         let (id, generation) = (self.id, self.view.generation);
         let (Some(lease), Some((leadership, register))) = (self.view.lease, self.leadership_mut())

@@ -1,34 +1,34 @@
-//! Who votes, and when a write counts as done: the leader walks from the present rule to the one that the
-//! operator wants, one voter or the level at a time.
+//! Membership and durability changes. The leader moves from the current commit rule to the desired
+//! rule in steps. Each step changes either one voter or the durability level.
 //!
-//! Any majority before a step shares a member with any majority after it, so there is no moment with
-//! two deciding groups (Raft's single-server change, with its rule that a leader first gets a value
-//! of its own epoch accepted).
+//! Every quorum before a step intersects every quorum after it, so two disjoint quorums never
+//! exist. This is Raft's single-server change, including the rule that a leader first commits a
+//! value in its own epoch.
 
 use std::cmp::Reverse;
 
 use crate::participant::{Effects, Participant, Promised, Role};
-use crate::register::Rule;
-use crate::{Durability, MemberId, Millis, RECOVERY, Voters};
+use crate::register::CommitRule;
+use crate::{Durability, MemberId, Millis, RECOVERY_GAP, Voters};
 
 impl Participant {
-    /// Goes the next step towards the wanted rule; called while the present value is settled.
+    /// Takes one step towards the desired commit rule. The current register must be committed.
     pub(crate) fn change_rule(&mut self, now: Millis, out: &mut Effects) {
         let (id, generation) = (self.id, self.view.generation);
         let written = self.engine.offset.filter(|_| self.order_done());
-        let wanted = self.next_rule(now);
+        let desired = self.next_rule(now);
         let Some((leadership, register)) = self.leadership_mut() else {
             return;
         };
-        let present = register.rule();
-        let next = wanted.unwrap_or_else(|| present.clone());
+        let current = register.rule();
+        let next = desired.unwrap_or_else(|| current.clone());
         if leadership.next.as_ref() != Some(&next) {
-            // If it is stricter, it comes in force first.
+            // A stricter rule takes effect in the engine before it is proposed.
             return leadership.prepare(next, now);
         }
-        let is_stricter = next.durability == Durability::Quorum && *present.stricter(&next) == next;
-        let have_all = !is_stricter || leadership.next_have_all(id, written);
-        if next == present || !have_all || !leadership.next_are_there(id) {
+        let is_stricter = next.durability == Durability::Quorum && *current.stricter(&next) == next;
+        let have_all = !is_stricter || leadership.next_quorum_caught_up(id, written);
+        if next == current || !have_all || !leadership.next_quorum_responded(id) {
             return;
         }
         (register.voters, register.durability) = (next.voters, next.durability);
@@ -38,9 +38,11 @@ impl Participant {
         out.store = true;
     }
 
-    /// Lets fewer members decide than a majority of the present voters, which is the one step that no rule makes
-    /// safe: a person must know that the others never come back. Whoever hears a leader or a candidate has a majority,
-    /// or may have one.
+    /// Replaces the voters without a quorum. The protocol cannot make this safe: an administrator
+    /// must know that the other voters will never return.
+    ///
+    /// Does nothing on a leader or during a lease granted to a leader or candidate, because a
+    /// quorum may still exist.
     pub(crate) fn recover(&mut self, voters: Voters, now: Millis, out: &mut Effects) {
         let is_free = !matches!(self.role, Role::Leader(_)) && now >= self.lease.until;
         let Some(register) = self.stored.register.as_mut().filter(|_| is_free) else {
@@ -50,23 +52,25 @@ impl Participant {
             register.voters = voters;
             register.recovered = true;
             register.revision += 1;
-            // Should the others come back all the same, nothing that they agree on gets as far for long.
+            // Skip far ahead, so that lost voters that return anyway cannot soon reach this epoch.
             self.stored.promised = Promised {
-                epoch: self.stored.promised.epoch + RECOVERY,
+                epoch: self.stored.promised.epoch + RECOVERY_GAP,
                 to: Some(self.id),
             };
             self.role = Role::Follower;
             out.store = true;
-            self.stand_after(0, now);
+            self.campaign_after(0, now);
         }
     }
 
-    /// The next step; `None`: all is as wanted, or a step would be too early. The level rises before voters
-    /// change and falls after, so that nothing on the way keeps less than both.
-    fn next_rule(&self, now: Millis) -> Option<Rule> {
+    /// Returns the next commit rule, or `None` if no step is needed or possible yet.
+    ///
+    /// Durability is raised before the voters change and lowered afterwards, so no intermediate
+    /// rule is weaker than both the current and the desired rule.
+    fn next_rule(&self, now: Millis) -> Option<CommitRule> {
         let (leadership, register) = self.leadership()?;
-        let wanted = self.wanted_voters()?;
-        let level = |durability| Rule {
+        let desired = self.desired_voters()?;
+        let level = |durability| CommitRule {
             voters: register.voters.clone(),
             durability,
         };
@@ -78,8 +82,8 @@ impl Participant {
         {
             return Some(level(Durability::Quorum));
         }
-        match self.next_voters(&wanted, now) {
-            Some(voters) => Some(Rule {
+        match self.next_voters(&desired, now) {
+            Some(voters) => Some(CommitRule {
                 voters,
                 durability: register.durability,
             }),
@@ -90,19 +94,23 @@ impl Participant {
         }
     }
 
-    /// The present voters and one more, or one less; `None`: they are as wanted, or a step would be too early.
-    fn next_voters(&self, wanted: &Voters, now: Millis) -> Option<Voters> {
+    /// Returns the voters with one added or removed, or `None` if no step is needed or possible
+    /// yet.
+    fn next_voters(&self, desired: &Voters, now: Millis) -> Option<Voters> {
         let (leadership, register) = self.leadership()?;
         let voters = &register.voters;
         let ready = |member| member == self.id || leadership.is_ready(member, register, now);
-        let newcomers: Voters = wanted.iter().filter(|new| !voters.contains(*new)).collect();
-        let leaves = |voter: &MemberId| !wanted.contains(*voter) && *voter != self.id;
+        let newcomers: Voters = desired
+            .iter()
+            .filter(|new| !voters.contains(*new))
+            .collect();
+        let leaves = |voter: &MemberId| !desired.contains(*voter) && *voter != self.id;
         let leaving = voters.iter().filter(leaves);
         let leaving = leaving.min_by_key(|voter| (ready(*voter), Reverse(*voter)));
         let next = if let Some(dead) = leaving.filter(|voter| !ready(*voter)) {
             voters.without(dead)
         } else if let Some(newcomer) = newcomers.iter().next() {
-            // All at once: an even number of voters is worse than one less.
+            // Wait for all new voters: an even number of voters is less available than one fewer.
             if !newcomers.iter().all(ready) {
                 return None;
             }
@@ -113,32 +121,34 @@ impl Participant {
         next.have_majority(ready).then_some(next)
     }
 
-    /// Whether the leader is the only voter that is not wanted.
+    /// Whether removing the leader is the only remaining membership change.
     pub(crate) fn is_last_to_leave(&self) -> bool {
-        let (Some(wanted), Some(register)) = (self.wanted_voters(), &self.stored.register) else {
+        let (Some(desired), Some(register)) = (self.desired_voters(), &self.stored.register) else {
             return false;
         };
-        register.voters.contains(self.id) && wanted == register.voters.without(self.id)
+        register.voters.contains(self.id) && desired == register.voters.without(self.id)
     }
 
-    /// Who shall vote, unless a newer view than the known one was carried out already: an odd number, since one
-    /// more only adds a member whose death stops writes. But where two are left under `Quorum`, both do:
-    /// one alone would confirm what nobody else has.
-    fn wanted_voters(&self) -> Option<Voters> {
+    /// Returns the desired voters, or `None` if the view is empty or older than the register.
+    ///
+    /// The number of voters is odd, because one more voter adds a point of failure but no fault
+    /// tolerance. As an exception, both members vote when a `Quorum` group shrinks to two: a sole
+    /// voter would commit writes that no other member has.
+    fn desired_voters(&self) -> Option<Voters> {
         let register = self.register()?;
-        let wanted = &self.view.voters;
-        if wanted.is_empty() || self.view.generation < register.generation {
+        let desired = &self.view.voters;
+        if desired.is_empty() || self.view.generation < register.generation {
             return None;
         }
-        let two_are_left = wanted.len() == 2
+        let two_are_left = desired.len() == 2
             && register.voters.len() > 1
             && register.durability == Durability::Quorum;
-        if wanted.len() % 2 == 1 || two_are_left {
-            return Some(wanted.clone());
+        if desired.len() % 2 == 1 || two_are_left {
+            return Some(desired.clone());
         }
-        let others = wanted.iter().filter(|member| *member != self.id);
+        let others = desired.iter().filter(|member| *member != self.id);
         let spare = others.max_by_key(|member| (!register.voters.contains(*member), *member));
-        spare.map(|spare| wanted.without(spare))
+        spare.map(|spare| desired.without(spare))
     }
 }
 
@@ -151,8 +161,9 @@ mod tests {
         MemberId { ordinal, volume: 1 }
     }
 
-    /// A follower among five whose leader is silent, after a person gave up all but these.
-    fn left(ordinals: &[u16], now: Millis) -> Participant {
+    /// Returns a follower in a leaderless group of five, after a request to recover with
+    /// `ordinals`.
+    fn survivor(ordinals: &[u16], now: Millis) -> Participant {
         let mut stored = Stored::founder(id(0), Durability::Quorum, 1500);
         let register = stored.register.as_mut().unwrap();
         register.voters = (0..5).map(id).collect();
@@ -163,24 +174,24 @@ mod tests {
     }
 
     #[test]
-    fn who_is_left_decides_once_a_person_gives_up_the_lost_majority() {
+    fn survivors_become_the_voters_after_a_quorum_recovery() {
         let late = 5000;
         for ordinals in [&[1][..], &[1, 2]] {
-            let mut member = left(ordinals, late);
+            let mut member = survivor(ordinals, late);
             let voters = &member.register().unwrap().voters;
             assert_eq!(voters.len(), ordinals.len());
             member.step(Input::Tick, late + 1000);
-            // Of two both decide: the other one may have more data.
-            let stands = matches!(member.role, Role::Candidate(_));
-            assert_eq!(stands, ordinals.len() == 1);
+            // With two survivors, both must vote, because the other may have newer data.
+            let is_candidate = matches!(member.role, Role::Candidate(_));
+            assert_eq!(is_candidate, ordinals.len() == 1);
         }
     }
 
-    /// One of two may have what a majority of five had confirmed.
+    /// A write that a quorum of five committed may exist on only one of the two survivors.
     #[test]
-    fn nobody_leads_a_reduced_group_before_all_data_is_known() {
+    fn a_recovered_group_elects_only_when_all_positions_are_known() {
         for (position, leads) in [(None, false), (Some(3), true), (Some(9), false)] {
-            let mut member = left(&[1, 2], 5000);
+            let mut member = survivor(&[1, 2], 5000);
             let engine = |member: &Participant| {
                 Input::Engine(crate::Engine {
                     order: member.order().0,
@@ -192,21 +203,21 @@ mod tests {
                 })
             };
             let now = 6000;
-            let say = |message| Input::Message {
+            let from_peer = |message| Input::Message {
                 from: id(2),
                 message,
             };
             member.step(Input::Tick, now);
             member.step(
-                say(Message::PreVoteGranted {
-                    promised: 1 + RECOVERY,
+                from_peer(Message::PreVoteGranted {
+                    promised: 1 + RECOVERY_GAP,
                 }),
                 now,
             );
             member.step(engine(&member), now);
             let chain = member.stored.chain.clone();
             member.step(
-                say(Message::Promise(Promise {
+                from_peer(Message::Promise(Promise {
                     epoch: member.stored.promised.epoch,
                     register: member.stored.register.clone(),
                     position: position.map(|offset| chain.position(offset)),
@@ -223,8 +234,8 @@ mod tests {
     }
 
     #[test]
-    fn who_may_still_hear_a_leader_gives_up_nobody() {
-        let member = left(&[1], 100);
+    fn recovery_is_ignored_during_a_lease() {
+        let member = survivor(&[1], 100);
         assert_eq!(member.register().unwrap().voters.len(), 5);
     }
 }

@@ -1,35 +1,35 @@
-//! What members tell each other. Every message may come late, twice, or never.
+//! The messages of the election protocol. Any message may be delayed, duplicated or lost.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Chain, Epoch, MemberId, Millis, Position, Register, Version};
 
-/// From one member to another, whose identity the transport has proven.
+/// A message between two members. The transport must authenticate the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// Would you help a new leader now? Changes nothing, so that a member that merely lost its own
-    /// connections disturbs nobody.
+    /// Asks whether the receiver would vote for the sender (Raft's pre-vote). It changes no state,
+    /// so a member that has only lost its own connections cannot disrupt the group.
     PreVote {
-        /// The newest value that the sender has accepted.
+        /// Version of the newest register that the sender has accepted.
         version: Version,
     },
-    /// Yes; `promised` is the newest epoch that the voter knows.
+    /// Grants a pre-vote.
     PreVoteGranted {
-        /// The candidate asks for a higher one.
+        /// The highest epoch that the voter has promised. The candidate requests a higher epoch.
         promised: Epoch,
     },
-    /// Vote for me: follow no leader of a lower epoch any more.
+    /// Requests a vote: a promise to reject leaders of lower epochs (Paxos phase 1a).
     Prepare {
-        /// The epoch.
+        /// The requested epoch.
         epoch: Epoch,
-        /// Why a voter may do so.
+        /// Why the receiver is allowed to vote.
         claim: Claim,
     },
-    /// I do.
+    /// Grants a vote (Paxos phase 1b).
     Promise(Promise),
-    /// I lead.
+    /// Proposes the leader's register and requests a lease (Paxos phase 2a).
     Heartbeat(Heartbeat),
-    /// I heard.
+    /// Accepts the register and grants the lease (Paxos phase 2b).
     HeartbeatAck(HeartbeatAck),
     /// Replaces heartbeats while the leader waits for its disk.
     ExtendLease {
@@ -40,9 +40,9 @@ pub enum Message {
     },
     /// Answers `ExtendLease`, and heartbeats while the voter waits for its disk.
     LeaseExtended {
-        /// From the request.
+        /// The `term` of the request.
         term: Epoch,
-        /// From the request.
+        /// The `sent` time of the request.
         sent: Millis,
         /// The lease that the voter honors even if it restarts now.
         lease: Millis,
@@ -52,92 +52,96 @@ pub enum Message {
         /// The epoch of the vote.
         epoch: Epoch,
     },
-    /// I promised a higher epoch.
+    /// Rejects a `Prepare` or a heartbeat that conflicts with the sender's promise.
     Refused {
-        /// That epoch.
+        /// The epoch that the sender has promised.
         promised: Epoch,
-        /// To whom.
+        /// The member that received the promise.
         to: MemberId,
     },
-    /// My engine takes no writes any more, or I give up standing: nobody has to wait for me.
+    /// Releases the sender's lease early. The sender is a leader whose engine is fenced, or a
+    /// candidate that withdraws.
     Resign {
-        /// The newest epoch in which the sender led or stood.
+        /// The newest epoch in which the sender was the leader or a candidate.
         epoch: Epoch,
-        /// Who shall stand at once.
+        /// The member that should start an election immediately.
         successor: Option<MemberId>,
     },
 }
 
-/// Why a voter may leave the leader that it heard last.
+/// The justification for a vote request, with regard to the previous leader's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Claim {
-    /// Its lease is over.
+    /// The previous leader's lease has expired.
     LeaseOver,
-    /// It resigned for the sender's good.
+    /// The previous leader or candidate resigned and nominated the sender.
     Succession {
-        /// Who resigned.
+        /// The member that resigned.
         from: MemberId,
-        /// In which epoch.
+        /// The epoch in which that member resigned.
         epoch: Epoch,
     },
-    /// The sender is that leader, and needs a higher epoch for a voter that promised one.
+    /// The sender is the leader, and needs an epoch above one that a voter has promised.
     Renewal,
 }
 
-/// A vote.
+/// A vote, sent in response to [`Message::Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
-    /// The epoch that it is for.
+    /// The promised epoch.
     pub epoch: Epoch,
-    /// The newest value that the voter has accepted.
+    /// The newest register that the voter has accepted.
     pub register: Option<Register>,
-    /// Its data, final since it is cut off. `None`: not known, or not whole.
+    /// The voter's position, which is final once its engine is fenced. `None` if the position is
+    /// unknown or the copy is incomplete.
     pub position: Option<Position>,
-    /// How much it had before its data began to be replaced, if there is no whole copy yet.
+    /// The voter's position before its rebuild started, while the new copy is incomplete.
     pub given_up: Option<Position>,
 }
 
-/// The leader's sign of life; also how a new value of the register reaches the members.
+/// The leader's periodic message. It renews the lease and replicates the register.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The leader's newest value.
+    /// The leader's newest register.
     pub register: Register,
-    /// When it was sent, by the leader's clock. Comes back with the answer.
+    /// Send time on the leader's clock. The acknowledgement echoes it.
     pub sent: Millis,
-    /// The leader's chain, as soon as its term is in it.
+    /// The leader's chain, once it contains the leader's term.
     pub chain: Option<Chain>,
-    /// Whether the receiver may replace its data if it diverges.
+    /// Whether the receiver may replace its data if that data has diverged.
     pub rebuild: bool,
-    /// Whether the receiver is to lead next: writes stop until the sender hears that it has everything.
+    /// Whether the receiver is the successor in a leadership transfer. Writes are blocked until the
+    /// receiver reports that it has caught up.
     #[serde(default)]
     pub hands_over: bool,
 }
 
-/// The answer; sent again when the member's copy changes.
+/// The response to a [`Heartbeat`]. It is sent again when the follower's [`Replica`] state changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatAck {
-    /// The register's value that is stored.
+    /// Version of the register that the follower has persisted.
     pub version: Version,
-    /// From the newest heartbeat.
+    /// The `sent` time of the newest heartbeat.
     pub sent: Millis,
-    /// Up to where it has data.
+    /// End offset of the follower's data, if known.
     pub offset: Option<u64>,
-    /// How its data stands to the leader's.
+    /// The follower's replication state.
     pub replica: Replica,
-    /// Whether it says that it cannot serve.
+    /// Whether the follower's engine reports that it cannot serve.
     #[serde(default)]
     pub unfit: bool,
 }
 
-/// How a member's data stands to its leader's. Of answers to the same heartbeat the highest counts: they
-/// may overtake each other.
+/// A follower's replication state. Acknowledgements can be reordered, so the highest variant wins
+/// among those for the same heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Replica {
-    /// Not there yet.
+    /// The follower is not in sync yet.
     CatchingUp,
-    /// Has what the leader has not, lacks what the leader does not keep any more, or is not whole; waits for the
-    /// leader's leave to be rebuilt.
+    /// The follower is waiting for permission to rebuild. It has data that the leader lacks, needs
+    /// log that the leader no longer retains, or has an incomplete copy.
     Diverged,
-    /// Follows, and has everything from before the leader's election: its confirmations count.
+    /// The follower is replicating and has all data from before the leader's term. Its
+    /// acknowledgements count towards the quorum.
     InSync,
 }

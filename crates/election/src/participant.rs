@@ -1,4 +1,4 @@
-//! One member as it takes part in elections.
+//! The election state machine of one member, with its inputs, effects and persistent state.
 
 use std::collections::BTreeMap;
 
@@ -8,52 +8,63 @@ use crate::candidacy::Candidacy;
 use crate::leadership::Leadership;
 use crate::{
     Acks, Chain, Durability, Engine, Epoch, Heartbeat, MemberId, Message, Millis, Order, Position,
-    RECOVERY, Register, View, Voters,
+    RECOVERY_GAP, Register, View, Voters,
 };
 
-/// What a member must not forget: on the data volume, written before anybody is told of it.
+/// A member's persistent state. It is written to the data volume before any message that depends on
+/// it is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Stored {
-    /// The newest vote.
+    /// The member's latest vote.
     pub promised: Promised,
-    /// The newest accepted value. `None`: a newcomer, who waits for a leader to admit it.
+    /// The newest accepted register. `None` for a new member that no leader has contacted yet.
     pub register: Option<Register>,
-    /// Where the data comes from.
+    /// The term history of the member's data.
     pub chain: Chain,
-    /// Whether the data is being replaced and is no copy of anything meanwhile.
+    /// Whether the data is being replaced. It is not a valid copy until the rebuild completes.
     pub rebuilding: bool,
-    /// How much there was when that began: it may have been confirmed.
+    /// The position at the start of the rebuild. The discarded data may include committed writes.
     #[serde(default)]
     pub given_up: Position,
 }
 
-/// A vote: no leader and no candidate of a lower epoch is served any more, and none but `to` in this.
+/// A persisted vote. The member rejects all lower epochs, and supports only `to` in this epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promised {
-    /// The epoch.
+    /// The promised epoch.
     pub epoch: Epoch,
-    /// For whom.
+    /// The candidate or leader that received the vote.
     pub to: Option<MemberId>,
 }
 
 impl Stored {
-    /// The only voter of a new group.
+    /// Returns the state of the bootstrap member, which is the sole voter of a new group.
     pub fn founder(member: MemberId, durability: Durability, lease: Millis) -> Self {
-        Self::alone_since(1, member, durability, lease)
+        Self::sole_voter(1, member, durability, lease)
     }
 
-    /// The only voter of a group that begins anew with this member's data: all others find that theirs has diverged. Only for a
-    /// group that takes no writes, since the others may have a leader until they hear of it.
+    /// Starts a new history from this member's data, with this member as the sole voter. The data
+    /// of all other members then counts as diverged.
+    ///
+    /// The group must not be accepting writes, because the other members may keep their leader
+    /// until they learn of the new history.
     #[must_use]
     pub fn refounded(&self, member: MemberId, durability: Durability, lease: Millis) -> Self {
-        // Beyond elections that it has not heard of.
-        Self::alone_since(self.promised.epoch + RECOVERY, member, durability, lease)
+        // Skip past any elections that this member has missed.
+        Self::sole_voter(
+            self.promised.epoch + RECOVERY_GAP,
+            member,
+            durability,
+            lease,
+        )
     }
 
-    /// Like [`Self::refounded`], on an administrator's order. The new term is far beyond `newest_term`, so elections
-    /// among members that are cut off cannot overtake it. It also grows with `unix_seconds`, so it outranks earlier
-    /// recoveries that neither this member nor the operator knows of.
+    /// Starts a new history with this member as the sole voter, for a forced recovery.
+    ///
+    /// The new term is far beyond `newest_term`, so elections among partitioned members cannot
+    /// overtake it. It also grows with `unix_seconds`, so it outranks earlier recoveries that
+    /// neither this member nor the operator knows of.
     #[must_use]
     pub fn forced(
         &self,
@@ -63,15 +74,15 @@ impl Stored {
         lease: Millis,
     ) -> Self {
         let known = self.promised.epoch.max(newest_term);
-        let epoch = (known + RECOVERY).max(unix_seconds * RECOVERY);
+        let epoch = (known + RECOVERY_GAP).max(unix_seconds * RECOVERY_GAP);
         let durability = self
             .register
             .as_ref()
             .map_or(Durability::Async, |it| it.durability);
-        Self::alone_since(epoch, member, durability, lease)
+        Self::sole_voter(epoch, member, durability, lease)
     }
 
-    fn alone_since(epoch: Epoch, member: MemberId, durability: Durability, lease: Millis) -> Self {
+    fn sole_voter(epoch: Epoch, member: MemberId, durability: Durability, lease: Millis) -> Self {
         let register = Register {
             epoch,
             revision: 1,
@@ -95,7 +106,7 @@ impl Stored {
         }
     }
 
-    /// A member without data, which waits to be admitted.
+    /// Returns the state of a member that has no data and waits for a leader to add it.
     pub fn newcomer() -> Self {
         Self {
             rebuilding: true,
@@ -104,42 +115,44 @@ impl Stored {
     }
 }
 
-/// What happened.
+/// An event for [`Participant::step`].
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed; needed at [`Participant::wake_at`].
+    /// Time has passed. The driver must send this input at [`Participant::wake_at`].
     Tick,
-    /// The engine changed, or carried out an order.
+    /// The engine's status changed, or an order was applied.
     Engine(Engine),
-    /// A member said something.
+    /// A message arrived from another member.
     Message {
-        /// Who, proven by the transport.
+        /// The sender, authenticated by the transport.
         from: MemberId,
-        /// What.
+        /// The received message.
         message: Message,
     },
-    /// Who shall vote, by the operator.
+    /// The operator sent the desired membership.
     View(View),
-    /// The leader shall hand over, without the loss of a write.
+    /// Requests a leadership transfer that loses no writes.
     Switchover {
-        /// To whom; `None`: to whoever has the most data.
+        /// The successor. `None` selects the most up-to-date voter.
         to: Option<MemberId>,
     },
-    /// A person says that a majority is lost for good, and that these go on without it.
+    /// An administrator declared the quorum permanently lost. The survivors continue without it.
     Recover {
-        /// Who is left; the same is said to each of them.
+        /// The surviving voters. Each of them must receive the same set.
         voters: Voters,
     },
 }
 
-/// What to do, in this order: store, then send, then bring the engine to [`Participant::order`].
+/// The result of a step. The driver must first persist the state, then send the messages, and then
+/// apply [`Participant::order`] to the engine.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Whether [`Participant::stored`] changed and must be on disk before the next step and before the messages
-    /// are sent; [`Participant::while_storing`] keeps leases alive meanwhile. If
-    /// that fails, the member must stop taking part: what it did not store, it may not say.
+    /// Whether [`Participant::stored`] changed. It must be on disk before the next step and before
+    /// the messages are sent. [`Participant::while_storing`] keeps leases alive meanwhile.
+    ///
+    /// If the write fails, the member must stop participating and must not send the messages.
     pub store: bool,
-    /// To whom, and what.
+    /// The messages to send, each with its recipient.
     pub messages: Vec<(MemberId, Message)>,
 }
 
@@ -149,7 +162,7 @@ impl Effects {
     }
 }
 
-/// Whom a voter helps to lead: the leader that it heard, or the candidate that it voted for.
+/// The lease that a voter has granted to the leader, or to the candidate that it voted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Lease {
     pub holder: Option<MemberId>,
@@ -159,45 +172,46 @@ pub(crate) struct Lease {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
-    /// Also who voted for somebody else.
+    /// Follows a leader, waits for a leader, or has voted for another candidate.
     Follower,
-    /// Asks who would vote; the newest epoch that each of them knows.
-    Asking(BTreeMap<MemberId, Epoch>),
+    /// Collects pre-votes, each with the highest epoch that the voter has promised.
+    PreCandidate(BTreeMap<MemberId, Epoch>),
     Candidate(Candidacy),
     Leader(Leadership),
 }
 
-/// One member as it takes part in elections.
+/// The election state machine of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Participant {
     pub(crate) id: MemberId,
     pub(crate) stored: Stored,
     pub(crate) role: Role,
     pub(crate) lease: Lease,
-    /// When it stands for election, if nothing is heard until then.
-    pub(crate) stand_at: Millis,
-    /// See [`Self::prefer_previous_leader`]; 0 once that is over.
-    pub(crate) stand_not_before: Millis,
-    /// The newest heartbeat of a leader that it accepts.
-    pub(crate) heard: Option<Heartbeat>,
-    /// What it last told the candidate or the leader that it serves.
-    pub(crate) told: Option<(MemberId, Message)>,
+    /// The election timeout: when this member starts a pre-vote, unless a message postpones it.
+    pub(crate) campaign_at: Millis,
+    /// See [`Self::prefer_previous_leader`]. 0 once the delay no longer applies.
+    pub(crate) campaign_not_before: Millis,
+    /// The newest heartbeat from a leader that this member accepts.
+    pub(crate) last_heartbeat: Option<Heartbeat>,
+    /// The last vote or acknowledgement sent, used to suppress duplicates.
+    pub(crate) last_sent: Option<(MemberId, Message)>,
     pub(crate) engine: Engine,
     pub(crate) order: (u64, Order),
     pub(crate) view: View,
-    /// How often it voted since it heard a leader.
-    pub(crate) votes_in_vain: u32,
-    /// Whether others may still wait for a lease of its time before the start.
+    /// Number of votes cast since the group last had a leader.
+    pub(crate) failed_votes: u32,
+    /// Whether other voters may still honor a lease that this member held before it restarted.
     pub(crate) owes_resignation: bool,
 }
 
 impl Participant {
-    /// A member that starts with what it had stored. The engine must be fenced, or becomes so by the
-    /// first order; but the only voter, whom nobody can have replaced, goes on leading if the first input
-    /// says that its engine runs.
+    /// Starts a member from its persistent state.
+    ///
+    /// The first order fences the engine. The exception is a sole voter, which cannot have been
+    /// replaced: it remains the leader if the first input reports a running engine.
     pub fn start(id: MemberId, stored: Stored, now: Millis) -> Self {
         let own = stored.promised.to == Some(id);
-        // It may have granted a lease just before it stopped.
+        // This member may have granted a lease just before it stopped.
         let granted = match &stored.register {
             Some(register) if register.voters.len() > 1 && !own => register.lease_of_voter(),
             _ => 0,
@@ -212,38 +226,42 @@ impl Participant {
             stored,
             role: Role::Follower,
             lease,
-            stand_at: 0,
-            stand_not_before: 0,
-            heard: None,
-            told: None,
+            campaign_at: 0,
+            campaign_not_before: 0,
+            last_heartbeat: None,
+            last_sent: None,
             engine: Engine::default(),
-            // Not a number of before the start: late reports must not look like answers.
+            // Do not reuse order numbers after a restart: a stale report could match a new order.
             order: (now.max(1), Order::Fence),
             view: View::default(),
-            votes_in_vain: 0,
+            failed_votes: 0,
             owes_resignation: own,
         };
-        started.stand_after(granted, now);
-        started.go_on_alone(now);
+        started.campaign_after(granted, now);
+        started.resume_as_sole_voter(now);
         started
     }
 
-    /// For a cold start: delays this member's candidacy until `until`. The previous leader stands as soon as it knows
-    /// its position, and so wins a tie. That preserves data that an engine does not replicate.
+    /// Delays this member's candidacy after a cold start until `until`. The previous leader
+    /// campaigns as soon as it knows its position, and so wins a tie. That preserves data that an
+    /// engine does not replicate.
     pub fn prefer_previous_leader(&mut self, until: Millis) {
-        self.stand_not_before = until;
-        self.stand_after(0, self.lease.until);
+        self.campaign_not_before = until;
+        self.campaign_after(0, self.lease.until);
     }
 
     fn on_engine(&mut self, engine: Engine, now: Millis) {
         self.engine = engine;
         let led_last = self.register().is_some_and(|it| it.leader == self.id);
-        if led_last && engine.offset.is_some() && std::mem::take(&mut self.stand_not_before) > now {
-            self.stand_after(0, now.max(self.lease.until));
+        if led_last
+            && engine.offset.is_some()
+            && std::mem::take(&mut self.campaign_not_before) > now
+        {
+            self.campaign_after(0, now.max(self.lease.until));
         }
     }
 
-    fn go_on_alone(&mut self, now: Millis) {
+    fn resume_as_sole_voter(&mut self, now: Millis) {
         let Some(register) = &self.stored.register else {
             return;
         };
@@ -265,11 +283,11 @@ impl Participant {
         }
     }
 
-    /// Takes what happened, and answers what to do about it.
+    /// Processes one input at time `now` and returns the effects that the driver must perform.
     pub fn step(&mut self, input: Input, now: Millis) -> Effects {
         let mut effects = Effects::default();
         let out = &mut effects;
-        // First of all, since the machine may have slept.
+        // Check the lease first, because the machine may have been suspended.
         if now >= self.writable_until() && matches!(self.role, Role::Leader(_)) {
             self.step_down(now);
         }
@@ -289,8 +307,8 @@ impl Participant {
         self.abstain_if_replaced(now);
         match self.role {
             Role::Follower => self.follow(now, out),
-            Role::Asking(_) => self.ask(now, out),
-            Role::Candidate(_) => self.conclude(now, out),
+            Role::PreCandidate(_) => self.run_pre_vote(now, out),
+            Role::Candidate(_) => self.tally_votes(now, out),
             Role::Leader(_) => self.lead(now, out),
         }
         effects
@@ -303,7 +321,7 @@ impl Participant {
         match message {
             Message::PreVote { version } => self.on_pre_vote(from, version, now, out),
             Message::PreVoteGranted { promised } => {
-                if let Role::Asking(granted) = &mut self.role {
+                if let Role::PreCandidate(granted) = &mut self.role {
                     granted.insert(from, promised);
                 }
             }
@@ -324,40 +342,41 @@ impl Participant {
         }
     }
 
-    /// What to keep on disk.
+    /// Returns the state to persist.
     pub fn stored(&self) -> &Stored {
         &self.stored
     }
 
-    /// What the engine must become, with the number of this order.
+    /// Returns the number of the current order and the desired role of the engine.
     pub fn order(&self) -> (u64, &Order) {
         (self.order.0, &self.order.1)
     }
 
-    /// Until when the engine may take writes; whoever can kill it must do so then, also if this code
-    /// does not run any more. 0: it may not.
+    /// Returns the time until which the engine may accept writes, or 0 if it may not. The
+    /// supervisor must kill the engine at that time, even if this state machine has stopped
+    /// running.
     pub fn writable_until(&self) -> Millis {
         self.leadership().map_or(0, |(leadership, register)| {
             leadership.lease_until(self.id, register)
         })
     }
 
-    /// When [`Input::Tick`] is due, at the latest.
+    /// Returns the latest time for the next [`Input::Tick`].
     pub fn wake_at(&self) -> Millis {
         match &self.role {
             Role::Leader(leadership) => leadership.wake_at().min(self.writable_until()),
-            Role::Candidate(_) | Role::Asking(_) | Role::Follower => self
-                .stand_at
+            Role::Candidate(_) | Role::PreCandidate(_) | Role::Follower => self
+                .campaign_at
                 .min(self.rebuild_deadline().unwrap_or(Millis::MAX)),
         }
     }
 
-    /// The newest accepted value of a member that stands or leads.
+    /// Returns the newest accepted register. Candidates and leaders always have one.
     pub(crate) fn register(&self) -> Option<&Register> {
         self.stored.register.as_ref()
     }
 
-    /// What a leader knows, and the value that it leads by.
+    /// Returns the leader state and the register if this member is the leader.
     pub(crate) fn leadership(&self) -> Option<(&Leadership, &Register)> {
         match &self.role {
             Role::Leader(leadership) => Some((leadership, self.register()?)),
@@ -365,7 +384,7 @@ impl Participant {
         }
     }
 
-    /// The same, to change it.
+    /// Mutable version of [`Self::leadership`].
     pub(crate) fn leadership_mut(&mut self) -> Option<(&mut Leadership, &mut Register)> {
         match &mut self.role {
             Role::Leader(leadership) => Some((leadership, self.stored.register.as_mut()?)),
@@ -373,7 +392,7 @@ impl Participant {
         }
     }
 
-    pub(crate) fn give_order(&mut self, order: Order) {
+    pub(crate) fn set_order(&mut self, order: Order) {
         if self.order.1 != order {
             self.order = (self.order.0 + 1, order);
         }
@@ -383,26 +402,26 @@ impl Participant {
         self.engine.order == self.order.0
     }
 
-    /// Whether the engine takes no writes and is cut off from every leader, now and until the next order.
+    /// Whether the engine rejects writes and replicates from no leader, until the next order.
     pub(crate) fn is_fenced(&self) -> bool {
         self.order.1 == Order::Fence && self.order_done()
     }
 
-    /// Sets when it stands for election: never, if it does not vote.
-    pub(crate) fn stand_after(&mut self, pause: Millis, now: Millis) {
-        self.stand_at = match &self.stored.register {
+    /// Sets the election timeout. A non-voter never starts an election.
+    pub(crate) fn campaign_after(&mut self, delay: Millis, now: Millis) {
+        self.campaign_at = match &self.stored.register {
             Some(register) if register.voters.contains(self.id) => {
-                (now + pause).max(self.stand_not_before) + register.stagger(self.id)
+                (now + delay).max(self.campaign_not_before) + register.stagger(self.id)
             }
             _ => Millis::MAX,
         };
     }
 
-    /// Becomes a follower whose engine takes no writes.
+    /// Becomes a follower and orders the engine to be fenced.
     pub(crate) fn step_down(&mut self, now: Millis) {
         self.role = Role::Follower;
-        self.give_order(Order::Fence);
+        self.set_order(Order::Fence);
         self.lease.until = now;
-        self.stand_after(0, now);
+        self.campaign_after(0, now);
     }
 }

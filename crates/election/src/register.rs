@@ -1,4 +1,4 @@
-//! What members agree on.
+//! The replicated register, and the quorum sizes and timeouts that derive from it.
 
 use std::collections::BTreeSet;
 
@@ -6,62 +6,63 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, Millis};
 
-/// A member together with its volume: on another volume it is another member, and inherits no vote.
+/// Identifies a member and its volume. A new volume is a new identity and inherits no vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
-    /// Place in the group, by which people know it.
+    /// The member's ordinal in its group.
     pub ordinal: u16,
-    /// Fingerprint of the key that was made on this volume.
+    /// Fingerprint of the key that was generated on this volume.
     pub volume: u64,
 }
 
-/// When a write counts as done.
+/// Determines when a write is committed (SPEC.md §10).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Durability {
-    /// When a majority of the voters has it: it survives every failover.
+    /// A write is committed when a quorum has it. It survives every failover.
     #[default]
     Quorum,
-    /// When the leader has it.
+    /// A write is committed when the leader has it. A failover can lose it.
     Async,
 }
 
-/// Age of a register's value: epoch, then revision.
+/// The version of a [`Register`]: its epoch, then its revision.
 pub type Version = (Epoch, u64);
 
-/// The value that members agree on: who leads, and who votes.
+/// The value on which the members reach consensus: the leader and the group's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Register {
     /// Epoch in which this value was written.
     pub epoch: Epoch,
-    /// Counts values of one epoch, from 1; the first is the election's, later ones the leader's.
+    /// Sequence number within the epoch. The election writes revision 1, and the leader the rest.
     pub revision: u64,
-    /// The only member whose engine may take writes.
+    /// The only member whose engine may accept writes.
     pub leader: MemberId,
-    /// Epoch in which the leader was elected. Leaders that renew themselves raise `epoch` only.
+    /// Epoch in which the leader was elected. A renewal raises only `epoch`.
     pub term: Epoch,
-    /// Who votes.
+    /// The voting members.
     pub voters: Voters,
-    /// Newest view of the operator that led to these voters.
+    /// Generation of the newest operator view that changed this configuration.
     pub generation: u64,
-    /// When a write counts as done.
+    /// Determines when a write is committed.
     pub durability: Durability,
-    /// How long a leader stays one without hearing a majority; all other times follow from it.
+    /// How long a leader remains leader without a response from a quorum. The election timeouts and
+    /// the heartbeat interval derive from it.
     pub lease: Millis,
-    /// Whether a person reduced the voters. Until the next leader is elected, no majority of them need have what
-    /// was confirmed before, so everybody's data must be known.
+    /// Whether an administrator has reduced the voters since the last election. A quorum of the
+    /// remaining voters may lack committed writes, so the election needs every voter's position.
     #[serde(default)]
     pub recovered: bool,
 }
 
-/// What decides how many followers must confirm a write.
+/// The voters and the durability level, which determine the acknowledgements that a write needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Rule {
+pub(crate) struct CommitRule {
     pub voters: Voters,
     pub durability: Durability,
 }
 
-impl Rule {
-    /// How many followers must confirm a write.
+impl CommitRule {
+    /// Returns the number of followers that must acknowledge a write.
     pub(crate) fn confirmations(&self) -> usize {
         match self.durability {
             Durability::Quorum => self.voters.confirmations(),
@@ -69,8 +70,8 @@ impl Rule {
         }
     }
 
-    /// The one of two by which every write is confirmed that is so by the other. They differ by one voter or
-    /// by the level: a change takes one step after the other.
+    /// Returns the rule whose committed writes also satisfy the other rule. The rules must differ
+    /// by at most one step: one voter, or the durability level.
     pub(crate) fn stricter<'a>(&'a self, next: &'a Self) -> &'a Self {
         match (self.durability, next.durability) {
             (Durability::Quorum, Durability::Async) => self,
@@ -82,55 +83,56 @@ impl Rule {
 }
 
 impl Register {
-    /// By what writes are confirmed.
-    pub(crate) fn rule(&self) -> Rule {
-        Rule {
+    /// Returns the commit rule of this register.
+    pub(crate) fn rule(&self) -> CommitRule {
+        CommitRule {
             voters: self.voters.clone(),
             durability: self.durability,
         }
     }
 
-    /// Orders values: a higher one replaces a lower one.
+    /// Returns the version. A register with a higher version replaces one with a lower version.
     pub fn version(&self) -> Version {
         (self.epoch, self.revision)
     }
 
-    /// How long a voter that heard the leader helps nobody else: the lease, by a clock that is up to
-    /// 1 % fast.
+    /// Returns how long a voter supports no other candidate after a heartbeat: the lease plus 1%
+    /// for clock drift.
     pub fn lease_of_voter(&self) -> Millis {
         self.lease + self.lease / 100
     }
 
-    /// How long a leader may take writes after it sent the heartbeat that a majority answered: the
-    /// lease, by a clock that is up to 1 % slow, without the time that killing an engine takes.
+    /// Returns how long a leader may accept writes after sending a heartbeat that a quorum
+    /// acknowledged: the lease minus 1% for clock drift and minus the time to kill an engine.
     pub fn lease_of_leader(&self) -> Millis {
         leader_share(self.lease)
     }
 
-    /// The base of all times that do not affect safety. A long lease does not slow down elections or switchovers.
-    pub(crate) fn pace(&self) -> Millis {
+    /// The base of all times that do not affect safety. A long lease does not slow down elections
+    /// or switchovers.
+    pub(crate) fn base_interval(&self) -> Millis {
         self.lease.min(2000)
     }
 
-    /// Pause between two heartbeats.
+    /// Returns the heartbeat interval.
     pub fn heartbeat(&self) -> Millis {
-        self.pace() / 5
+        self.base_interval() / 5
     }
 
-    /// How long a candidate is left alone.
+    /// Returns how long a candidate has to win before other members may start an election.
     pub fn patience(&self) -> Millis {
-        self.pace() / 3
+        self.base_interval() / 3
     }
 
-    /// Pause before a voter stands: nobody does at the same moment, and nobody before the others had
-    /// the time to notice as well that the lease is over.
+    /// Returns the delay added to a voter's election timeout. It differs for each voter to avoid
+    /// split votes, and gives the other voters time to see the lease expire too.
     pub fn stagger(&self, member: MemberId) -> Millis {
         let place = self
             .voters
             .iter()
             .take_while(|voter| *voter <= member)
             .count();
-        self.pace() / 25 * place as Millis
+        self.base_interval() / 25 * place as Millis
     }
 }
 
@@ -149,50 +151,50 @@ impl Voters {
         self.0.contains(&member)
     }
 
-    /// Every voter, by ordinal.
+    /// Iterates over the voters by ordinal.
     pub fn iter(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.0.iter().copied()
     }
 
-    /// How many there are.
+    /// Returns the number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no voters.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// These and `member`.
+    /// Returns these voters with `member` added.
     #[must_use]
     pub fn with(&self, member: MemberId) -> Self {
         self.iter().chain([member]).collect()
     }
 
-    /// These but `member`.
+    /// Returns these voters with `member` removed.
     #[must_use]
     pub fn without(&self, member: MemberId) -> Self {
         self.iter().filter(|voter| *voter != member).collect()
     }
 
-    /// Fewest voters of which any two such groups share one.
+    /// Returns the quorum size: the smallest size at which any two sets of voters intersect.
     pub fn majority(&self) -> usize {
         self.len() / 2 + 1
     }
 
-    /// Whether those that `counts` make a majority.
+    /// Whether the voters for which `counts` returns true form a quorum.
     pub fn have_majority(&self, counts: impl Fn(MemberId) -> bool) -> bool {
         self.iter().filter(|voter| counts(*voter)).count() >= self.majority()
     }
 
-    /// How many followers must confirm a write under [`Durability::Quorum`], so that a majority has it.
+    /// Returns the number of followers that must acknowledge a write for [`Durability::Quorum`].
     pub fn confirmations(&self) -> usize {
         self.len() / 2
     }
 
-    /// Fewest voters of which one has every confirmed write: as many as cannot all be without it.
-    pub fn witnesses(&self) -> usize {
+    /// Returns the smallest number of voters that always includes one with every committed write.
+    pub fn read_quorum(&self) -> usize {
         self.len() - self.confirmations()
     }
 }
@@ -203,16 +205,16 @@ impl FromIterator<MemberId> for Voters {
     }
 }
 
-/// Who shall take part, by the operator. The newest generation counts.
+/// The configuration that the operator requests. The highest generation wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
-    /// Grows with every change.
+    /// Increases with every change.
     pub generation: u64,
-    /// Who may vote; of an even number one does not.
+    /// The members that may vote. If their number is even, one of them normally does not vote.
     pub voters: Voters,
-    /// Who only receives the data.
+    /// The members that replicate the data but do not vote.
     pub learners: BTreeSet<MemberId>,
-    /// When a write shall count as done.
+    /// The desired durability level.
     pub durability: Durability,
     /// The desired lease; `None` keeps the current one.
     pub lease: Option<Millis>,
@@ -231,17 +233,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_two_groups_that_decide_share_a_member() {
+    fn any_two_quorums_intersect() {
         for count in 1..=9 {
             let voters: Voters = (0..count)
                 .map(|ordinal| MemberId { ordinal, volume: 1 })
                 .collect();
             let (all, written) = (voters.len(), voters.confirmations() + 1);
             assert!(voters.majority() * 2 > all);
-            assert!(written + voters.witnesses() > all, "{count} voters");
+            assert!(written + voters.read_quorum() > all, "{count} voters");
             assert!(
-                written + voters.witnesses() - 1 <= all,
-                "no more than needed"
+                written + voters.read_quorum() - 1 <= all,
+                "the read quorum is larger than necessary"
             );
         }
     }

@@ -1,33 +1,36 @@
-//! How [`Stored`] lies on the disk: twice, each copy with its checksum.
+//! The on-disk format of [`Stored`]: two slots, each with a checksum.
 //!
-//! The driver writes [`encode`]'s bytes into one slot, syncs, then into the other, and syncs again;
-//! both lie in one file that has its full size from the start, so that a full disk changes nothing.
-//! Whatever is torn or rots in one slot, the other one is right: an answer leaves only after both are
-//! written.
+//! The driver writes the output of [`encode`] to one slot and syncs, then to the other slot and
+//! syncs again. Both slots are in one preallocated file, so a full disk has no effect. If one slot
+//! is torn or corrupted, the other is valid, because messages are sent only after both writes.
 
 use sha2::{Digest, Sha256};
 
 use crate::Stored;
 
-/// Bytes of one slot.
+/// Size of one slot, in bytes.
 pub const SLOT: usize = 16 << 10;
 
 const CHECKSUM: usize = 32;
 const HEADER: usize = CHECKSUM + 8 + 4;
 
-/// Why there is nothing to go on with.
+/// An error in encoding or decoding the election state.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lost {
-    /// No slot is whole. The member forgot what it promised: it must never vote again under this
-    /// identity.
+    /// Neither slot is valid. The member has lost its promises, and must never vote again under
+    /// this identity.
     #[error("both copies of the election state are damaged; this member needs a new identity")]
     BothSlots,
-    /// More than a slot takes; cannot happen with the limits of voters and terms.
-    #[error("the election state has {0} bytes, more than a slot takes")]
+    /// The state exceeds the slot size. The limits on voters and terms prevent this.
+    #[error("the election state has {0} bytes, which exceeds the slot size")]
     TooLarge(usize),
 }
 
-/// The content of a slot. `sequence` grows with every write.
+/// Encodes the content of one slot. `sequence` must increase with every write.
+///
+/// # Errors
+///
+/// Fails if the state does not fit into [`SLOT`] bytes.
 pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, Lost> {
     let payload = serde_json::to_vec(stored).unwrap_or_default();
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
@@ -43,10 +46,14 @@ pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, Lost> {
     Ok(slot)
 }
 
-/// What two slots hold, with its sequence: the newer one that is whole.
+/// Returns the state and the sequence number from the newest valid slot.
+///
+/// # Errors
+///
+/// Fails if both slots are truncated or corrupted.
 pub fn decode(slots: [&[u8]; 2]) -> Result<(Stored, u64), Lost> {
-    let whole = slots.into_iter().filter_map(decode_slot);
-    whole
+    let valid = slots.into_iter().filter_map(decode_slot);
+    valid
         .max_by_key(|(_, sequence)| *sequence)
         .ok_or(Lost::BothSlots)
 }
@@ -86,7 +93,7 @@ mod tests {
     }
 
     proptest! {
-        /// A power failure at any byte of any of the two writes.
+        /// Simulates a power failure at any byte of either write.
         #[test]
         fn a_torn_write_leaves_the_old_or_the_new(at in 0..SLOT, second: bool) {
             let (old, new) = (encode(&stored(1), 1).unwrap(), encode(&stored(2), 2).unwrap());
@@ -95,11 +102,11 @@ mod tests {
             let slots: [&[u8]; 2] = if second { [&new, &torn] } else { [&torn, &old] };
             let (found, sequence) = decode(slots).unwrap();
             prop_assert_eq!(&found, &stored(sequence));
-            prop_assert!(!second || sequence == 2, "what was answered is never forgotten");
+            prop_assert!(!second || sequence == 2, "a completed write was lost");
         }
 
         #[test]
-        fn a_slot_that_rots_is_noticed(at in 0..HEADER + 100, bit in 0_u8..8) {
+        fn a_corrupted_slot_is_detected(at in 0..HEADER + 100, bit in 0_u8..8) {
             let good = encode(&stored(2), 2).unwrap();
             let mut bad = good.clone();
             bad[at] ^= 1_u8 << bit;
@@ -109,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_of_an_empty_file() {
+    fn an_empty_file_is_rejected() {
         assert_eq!(decode([&[], &[]]), Err(Lost::BothSlots));
         assert_eq!(decode([&[0; SLOT], &[0; SLOT]]), Err(Lost::BothSlots));
     }

@@ -1,11 +1,11 @@
-//! A member as voter and as follower.
+//! The voter and follower roles: granting votes, accepting heartbeats and attaching to a leader.
 
 use std::collections::BTreeMap;
 
 use crate::participant::{Effects, Lease, Participant, Promised, Role};
 use crate::{
     Chain, Claim, Epoch, Heartbeat, HeartbeatAck, MemberId, Message, Millis, Order, Position,
-    Promise, RECOVERY, Register, Replica, Stored, Version, Voters,
+    Promise, RECOVERY_GAP, Register, Replica, Stored, Version, Voters,
 };
 
 /// How long a rebuild waits for a leader whose lease has expired.
@@ -19,7 +19,7 @@ impl Participant {
         now: Millis,
         out: &mut Effects,
     ) {
-        // Who was removed and has not heard of it would stand for ever.
+        // A member that is unaware of its removal would otherwise campaign forever.
         let removed =
             |register: &Register| register.version() > version && !register.voters.contains(from);
         let removed = self.register().is_some_and(removed);
@@ -29,8 +29,8 @@ impl Participant {
         }
     }
 
-    /// Votes, unless it helps somebody else to lead or has promised not to. The answer waits until
-    /// the engine is fenced: see [`Self::vote`].
+    /// Grants a vote, unless a lease or an earlier promise forbids it. The response is deferred
+    /// until the engine is fenced (see [`Self::vote`]).
     pub(crate) fn on_prepare(
         &mut self,
         from: MemberId,
@@ -49,8 +49,8 @@ impl Participant {
             return out.send(from, Message::Refused { promised, to });
         }
         if epoch == promised {
-            // The answer may have been lost.
-            self.told = None;
+            // Resend the vote, which may have been lost.
+            self.last_sent = None;
         }
         if epoch == promised || !self.may_vote(from, claim, now) {
             return;
@@ -58,13 +58,13 @@ impl Participant {
         self.promise_to(from, epoch, now, out);
         self.wait_for_successor(claim, now);
         self.role = Role::Follower;
-        // Only to the leader whose data it receives anyway, a vote changes nothing.
+        // A renewal by the leader that this member already follows needs no fencing.
         if !(claim == Claim::Renewal && self.follows(from)) {
-            self.give_order(Order::Fence);
+            self.set_order(Order::Fence);
         }
     }
 
-    /// Whether it is free to help `candidate`.
+    /// Whether this member's role and lease allow a vote for `candidate`.
     fn may_vote(&self, candidate: MemberId, claim: Claim, now: Millis) -> bool {
         let resigned = match claim {
             Claim::Succession { from, epoch } => {
@@ -76,7 +76,7 @@ impl Participant {
         !leads && (now >= self.lease.until || self.lease.holder == Some(candidate) || resigned)
     }
 
-    /// Stores a vote. It is a short lease as well, so that one candidate at a time is served.
+    /// Records a vote. A vote is also a short lease, which prevents dueling candidates.
     pub(crate) fn promise_to(
         &mut self,
         candidate: MemberId,
@@ -87,10 +87,10 @@ impl Participant {
         let to = Some(candidate);
         self.stored.promised = Promised { epoch, to };
         out.store = true;
-        // Disks may be slow: each vote that brings no leader gives the next candidate more time.
-        let patience = self.register().map_or(0, Register::patience) << self.votes_in_vain.min(3);
-        self.votes_in_vain += 1;
-        // A leader that asks for a higher epoch counts on the lease that it has.
+        // Disks may be slow, so each failed election gives the next candidate more time.
+        let timeout = self.register().map_or(0, Register::patience) << self.failed_votes.min(3);
+        self.failed_votes += 1;
+        // A leader that renews its epoch relies on its existing lease, so do not shorten it.
         let granted = if self.lease.holder == to {
             self.lease.until
         } else {
@@ -99,19 +99,19 @@ impl Participant {
         self.lease = Lease {
             holder: to,
             epoch,
-            until: granted.max(now + patience),
+            until: granted.max(now + timeout),
         };
-        self.stand_after(patience, now);
+        self.campaign_after(timeout, now);
     }
 
     fn follows(&self, member: MemberId) -> bool {
         matches!(&self.order.1, Order::Follow { leader, .. } if *leader == member)
     }
 
-    /// The vote, once the engine is fenced.
+    /// Builds this member's vote. The position is final only once the engine is fenced.
     pub(crate) fn promise(&self) -> Promise {
-        let is_whole = !self.stored.rebuilding || self.is_copied();
-        let position = self.engine.offset.filter(|_| is_whole);
+        let is_complete = !self.stored.rebuilding || self.is_copied();
+        let position = self.engine.offset.filter(|_| is_complete);
         let position = position.map(|offset| self.stored.chain.position(offset));
         let is_replaced = self.stored.rebuilding && position.is_none();
         Promise {
@@ -122,7 +122,7 @@ impl Participant {
         }
     }
 
-    /// Whether the data that replaces an earlier one is whole, by the engine's word.
+    /// Whether the engine reports that the copy for a rebuild is complete.
     fn is_copied(&self) -> bool {
         let newest = self.stored.chain.newest().map(|(term, _)| term);
         newest.is_some() && self.engine.copied_in == newest
@@ -134,18 +134,20 @@ impl Participant {
             .then(|| self.lease.until + REBUILD_SOURCE_TIMEOUT)
     }
 
-    /// Stops waiting for a copy from a lost leader. If the old data is intact, the engine starts with it, and a forced
-    /// recovery can choose this member. The next heartbeat resumes the rebuild.
+    /// Stops waiting for a copy from a lost leader. If the old data is intact, the engine starts
+    /// with it, and a forced recovery can choose this member. The next heartbeat resumes the
+    /// rebuild.
     pub(crate) fn suspend_rebuild_if_due(&mut self, now: Millis) {
         if self.rebuild_deadline().is_some_and(|due| now >= due) {
-            self.heard = None;
-            self.give_order(Order::Fence);
+            self.last_heartbeat = None;
+            self.set_order(Order::Fence);
         }
     }
 
-    /// Whether `message` is a request from a history that a recovery has replaced. It must get no answer: the sender
-    /// may still have a majority of the old voters, and would use the answer's epoch to overtake the recovery.
-    /// The sender learns that epoch from the new leader's heartbeat, which also takes away its vote.
+    /// Whether `message` is a request from a history that a recovery has replaced. It must get no
+    /// answer: the sender may still have a majority of the old voters, and would use the answer's
+    /// epoch to overtake the recovery. The sender learns that epoch from the new leader's
+    /// heartbeat, which also takes away its vote.
     pub(crate) fn is_from_replaced_history(&self, message: &Message) -> bool {
         let epoch = match message {
             Message::Heartbeat(heartbeat) => heartbeat.register.term,
@@ -170,8 +172,8 @@ impl Participant {
         is_earlier_history(epoch, newest)
     }
 
-    /// Whether the operator knows of a recovery that this member has not joined. Writes that it accepted as a leader
-    /// would be discarded when the recovered leader reaches it.
+    /// Whether the operator knows of a recovery that this member has not joined. Writes that it
+    /// accepted as a leader would be discarded when the recovered leader reaches it.
     pub fn is_history_replaced(&self) -> bool {
         self.register().is_some()
             && is_earlier_history(self.stored.promised.epoch, self.view.newest_term)
@@ -180,9 +182,9 @@ impl Participant {
     /// Keeps a member of a replaced history from leading or standing for election.
     pub(crate) fn abstain_if_replaced(&mut self, now: Millis) {
         if self.is_history_replaced() {
-            self.heard = None;
+            self.last_heartbeat = None;
             self.step_down(now);
-            self.stand_after(self.register().map_or(0, |it| it.lease), now);
+            self.campaign_after(self.register().map_or(0, |it| it.lease), now);
         }
     }
 
@@ -209,9 +211,9 @@ impl Participant {
         }
         let known = self.register().map(Register::version);
         let newest = self
-            .heard
+            .last_heartbeat
             .as_ref()
-            .map(|heard| (heard.register.version(), heard.sent));
+            .map(|latest| (latest.register.version(), latest.sent));
         if known > Some(register.version()) || newest > Some((register.version(), heartbeat.sent)) {
             return;
         }
@@ -225,17 +227,17 @@ impl Participant {
             out.store = true;
         }
         self.role = Role::Follower;
-        (self.votes_in_vain, self.stand_not_before) = (0, 0);
+        (self.failed_votes, self.campaign_not_before) = (0, 0);
         self.lease = Lease {
             holder: Some(from),
             epoch,
             until: now + lease,
         };
-        self.stand_after(lease, now);
-        self.heard = Some(heartbeat);
+        self.campaign_after(lease, now);
+        self.last_heartbeat = Some(heartbeat);
     }
 
-    /// A leader or candidate that gave up: nobody has to wait for its lease.
+    /// Ends the lease of a leader or candidate that has resigned.
     pub(crate) fn on_resign(
         &mut self,
         from: MemberId,
@@ -248,23 +250,23 @@ impl Participant {
             return;
         }
         self.lease.until = now;
-        let patience = self.register().map_or(0, Register::patience);
+        let timeout = self.register().map_or(0, Register::patience);
         match successor {
             Some(successor) if successor == self.id => {
-                self.stand(epoch + 1, Claim::Succession { from, epoch }, now, out);
+                self.become_candidate(epoch + 1, Claim::Succession { from, epoch }, now, out);
             }
-            // The successor will ask for its vote, which waits for that.
+            // Fence now, so that the vote is ready when the successor requests it.
             Some(_) => {
-                self.heard = None;
-                self.give_order(Order::Fence);
-                self.stand_after(patience, now);
+                self.last_heartbeat = None;
+                self.set_order(Order::Fence);
+                self.campaign_after(timeout, now);
             }
-            None => self.stand_after(0, now),
+            None => self.campaign_after(0, now),
         }
     }
 
-    /// Who led or stood before it started lets nobody wait for a lease: its engine takes no writes.
-    fn resign_late(&mut self, out: &mut Effects) {
+    /// Releases any lease that this member held before its restart, once its engine is fenced.
+    fn resign_after_restart(&mut self, out: &mut Effects) {
         if !self.owes_resignation || !self.is_fenced() {
             return;
         }
@@ -278,52 +280,53 @@ impl Participant {
         }
     }
 
-    /// Goes on as a follower: towards the leader's data, with an answer to whom it serves.
+    /// Performs the follower's pending work: attaches to the leader, sends an acknowledgement or a
+    /// vote, or starts a pre-vote after the election timeout.
     pub(crate) fn follow(&mut self, now: Millis, out: &mut Effects) {
-        self.resign_late(out);
-        if now >= self.stand_at {
-            self.role = Role::Asking(BTreeMap::new());
-            return self.ask(now, out);
+        self.resign_after_restart(out);
+        if now >= self.campaign_at {
+            self.role = Role::PreCandidate(BTreeMap::new());
+            return self.run_pre_vote(now, out);
         }
-        let answer = match self.heard.take() {
-            Some(heard) if heard.register.epoch >= self.stored.promised.epoch => {
-                self.attach(&heard, out);
-                let ack = Message::HeartbeatAck(self.ack(&heard));
-                let leader = heard.register.leader;
-                self.heard = Some(heard);
+        let response = match self.last_heartbeat.take() {
+            Some(latest) if latest.register.epoch >= self.stored.promised.epoch => {
+                self.attach(&latest, out);
+                let ack = Message::HeartbeatAck(self.ack(&latest));
+                let leader = latest.register.leader;
+                self.last_heartbeat = Some(latest);
                 Some((leader, ack))
             }
-            // A leader of before its vote is served no more.
+            // Stop acknowledging a leader whose epoch is below the promised epoch.
             _ => self.vote(),
         };
-        if let Some((to, message)) = answer
+        if let Some((to, message)) = response
             && !self
-                .told
+                .last_sent
                 .as_ref()
-                .is_some_and(|told| says_the_same(told, to, &message))
+                .is_some_and(|last_sent| is_duplicate(last_sent, to, &message))
         {
-            self.told = Some((to, message.clone()));
+            self.last_sent = Some((to, message.clone()));
             out.send(to, message);
         }
     }
 
-    /// The vote that it owes to somebody, once nothing can be added to its data.
+    /// Returns the vote for another member, once no other leader can add to the local data.
     fn vote(&self) -> Option<(MemberId, Message)> {
         let candidate = self.stored.promised.to.filter(|to| *to != self.id)?;
         let final_data = self.is_fenced() || self.follows(candidate);
         final_data.then(|| (candidate, Message::Promise(self.promise())))
     }
 
-    /// Brings the engine behind the leader: cut off from whomever it followed, then compared, then attached.
-    fn attach(&mut self, heard: &Heartbeat, out: &mut Effects) {
-        let (leader, term) = (heard.register.leader, heard.register.term);
-        let stays_behind = self.is_too_far_behind(heard) && !self.stored.rebuilding;
+    /// Attaches the engine to the leader: fences it, compares the chains, then orders it to follow.
+    fn attach(&mut self, latest: &Heartbeat, out: &mut Effects) {
+        let (leader, term) = (latest.register.leader, latest.register.term);
+        let stays_behind = self.is_too_far_behind(latest) && !self.stored.rebuilding;
         if self.is_ordered_to_follow(leader, term) && !stays_behind {
-            if self.stored.rebuilding && self.has_caught_up(heard) {
+            if self.stored.rebuilding && self.has_caught_up(latest) {
                 self.stored.rebuilding = false;
                 out.store = true;
-                // An engine that starts again must not be rebuilt again.
-                self.give_order(Order::Follow {
+                // Clear `rebuild`, so that an engine restart does not trigger another rebuild.
+                self.set_order(Order::Follow {
                     leader,
                     term,
                     rebuild: false,
@@ -331,25 +334,25 @@ impl Participant {
             }
             return;
         }
-        self.give_order(Order::Fence);
-        let (true, Some(chain)) = (self.is_fenced(), &heard.chain) else {
+        self.set_order(Order::Fence);
+        let (true, Some(chain)) = (self.is_fenced(), &latest.chain) else {
             return;
         };
-        let Some(diverges) = self.diverges(heard) else {
+        let Some(diverges) = self.diverges(latest) else {
             return;
         };
-        if diverges && !heard.rebuild {
+        if diverges && !latest.rebuild {
             return;
         }
         self.stored.given_up = if diverges {
-            self.has_had()
+            self.highest_position()
         } else {
             Position::default()
         };
         self.stored.rebuilding = diverges;
         self.stored.chain = chain.clone();
         out.store = true;
-        self.give_order(Order::Follow {
+        self.set_order(Order::Follow {
             leader,
             term,
             rebuild: diverges,
@@ -360,14 +363,14 @@ impl Participant {
         matches!(&self.order.1, Order::Follow { leader, term, .. } if (*leader, *term) == (member, since))
     }
 
-    /// Whether it receives the leader's data and has everything from before the leader's election.
-    fn has_caught_up(&self, heard: &Heartbeat) -> bool {
-        let begun = heard.chain.as_ref().and_then(Chain::newest);
+    /// Whether the engine has applied its order and has all data from before the leader's term.
+    fn has_caught_up(&self, latest: &Heartbeat) -> bool {
+        let begun = latest.chain.as_ref().and_then(Chain::newest);
         self.order_done() && begun.is_some_and(|(_, start)| self.engine.offset >= Some(start))
     }
 
-    /// How much data it has or had at most.
-    fn has_had(&self) -> Position {
+    /// Returns an upper bound for the position that this member has, or had before its rebuild.
+    fn highest_position(&self) -> Position {
         let Stored { chain, .. } = &self.stored;
         let newest = chain.newest().map_or(0, |(term, _)| term);
         let unknown = Position {
@@ -384,39 +387,39 @@ impl Participant {
     /// Whether this member's data cannot follow the leader, which does not permit a rebuild yet.
     #[must_use]
     pub fn awaits_rebuild(&self) -> bool {
-        let awaits = |heard: &Heartbeat| !heard.rebuild && self.diverges(heard) == Some(true);
-        self.is_fenced() && self.heard.as_ref().is_some_and(awaits)
+        let awaits = |latest: &Heartbeat| !latest.rebuild && self.diverges(latest) == Some(true);
+        self.is_fenced() && self.last_heartbeat.as_ref().is_some_and(awaits)
     }
 
-    fn is_too_far_behind(&self, heard: &Heartbeat) -> bool {
-        self.engine.too_far_behind == Some(heard.register.term)
+    fn is_too_far_behind(&self, latest: &Heartbeat) -> bool {
+        self.engine.too_far_behind == Some(latest.register.term)
     }
 
-    /// Whether its data must be replaced before it can follow; `None` as long as that is not known.
-    fn diverges(&self, heard: &Heartbeat) -> Option<bool> {
+    /// Whether the data must be replaced before this member can follow. `None` if not known yet.
+    fn diverges(&self, latest: &Heartbeat) -> Option<bool> {
         let is_partial = self.stored.rebuilding && !self.is_copied();
-        // How much data is given up must be known first, if the engine can tell.
-        let is_told = self.engine.offset.is_some() || !self.engine.running;
-        if is_partial || is_told && self.is_too_far_behind(heard) {
+        // Wait for a running engine to report its offset, to record how much data is discarded.
+        let is_reported = self.engine.offset.is_some() || !self.engine.running;
+        if is_partial || is_reported && self.is_too_far_behind(latest) {
             return Some(true);
         }
-        let (offset, chain) = (self.engine.offset?, heard.chain.as_ref()?);
+        let (offset, chain) = (self.engine.offset?, latest.chain.as_ref()?);
         Some(self.stored.chain.diverges(offset, chain))
     }
 
-    fn ack(&self, heard: &Heartbeat) -> HeartbeatAck {
-        let register = &heard.register;
+    fn ack(&self, latest: &Heartbeat) -> HeartbeatAck {
+        let register = &latest.register;
         let follows = self.is_ordered_to_follow(register.leader, register.term);
-        let replica = if follows && self.has_caught_up(heard) && !self.stored.rebuilding {
+        let replica = if follows && self.has_caught_up(latest) && !self.stored.rebuilding {
             Replica::InSync
-        } else if self.is_fenced() && self.diverges(heard) == Some(true) {
+        } else if self.is_fenced() && self.diverges(latest) == Some(true) {
             Replica::Diverged
         } else {
             Replica::CatchingUp
         };
         HeartbeatAck {
             version: register.version(),
-            sent: heard.sent,
+            sent: latest.sent,
             offset: self.engine.offset,
             replica,
             unfit: self.engine.unfit,
@@ -424,18 +427,20 @@ impl Participant {
     }
 }
 
-/// Whether a recovery lies between two epochs. Half the jump allows for elections among members that were cut off.
+/// Whether a recovery lies between two epochs. Half the jump allows for elections among members
+/// that were cut off.
 fn is_earlier_history(epoch: Epoch, newest: Epoch) -> bool {
-    newest.saturating_sub(epoch) > RECOVERY / 2
+    newest.saturating_sub(epoch) > RECOVERY_GAP / 2
 }
 
-/// Whether `message` is no news to `to`. How far the data is goes along with other news only.
-fn says_the_same(told: &(MemberId, Message), to: MemberId, message: &Message) -> bool {
-    told.0 == to
-        && match (&told.1, message) {
-            (Message::HeartbeatAck(told), Message::HeartbeatAck(ack)) => {
-                (told.version, told.sent, told.replica) == (ack.version, ack.sent, ack.replica)
+/// Whether `message` repeats the last message sent to `to`. A changed offset alone is not sent.
+fn is_duplicate(last_sent: &(MemberId, Message), to: MemberId, message: &Message) -> bool {
+    last_sent.0 == to
+        && match (&last_sent.1, message) {
+            (Message::HeartbeatAck(last_sent), Message::HeartbeatAck(ack)) => {
+                (last_sent.version, last_sent.sent, last_sent.replica)
+                    == (ack.version, ack.sent, ack.replica)
             }
-            (told, message) => told == message,
+            (last_sent, message) => last_sent == message,
         }
 }

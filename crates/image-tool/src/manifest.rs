@@ -91,14 +91,14 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
         );
         assert!(!report.is_good);
         assert!(
-            report.text.contains("ports[0].port: `7443` is not free"),
+            report.text.contains("ports[0].port: `7443` is reserved"),
             "{}",
             report.text
         );
         assert!(
             report
                 .text
-                .contains("binding.port: `clients` names no port"),
+                .contains("binding.port: `clients` is not listed in `ports`"),
             "{}",
             report.text
         );

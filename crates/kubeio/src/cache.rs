@@ -1,7 +1,7 @@
-//! Watch caches: what the API server pushed, in groups, without what no decision reads.
+//! Watch caches that group objects and strip the fields that no controller reads.
 //!
-//! A cache may be behind. It is good enough to decide what to create; before anything is destroyed,
-//! a controller reads afresh.
+//! A cache may be stale. That is sufficient for deciding what to create, but a controller must read
+//! from the API server before it destroys anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -19,21 +19,21 @@ use crate::deadline::WATCH_SECONDS;
 use crate::errors::describe;
 use crate::item::Item;
 
-/// Objects that a list brings at once: they are held whole until the next page, and anybody may make
-/// them large.
-const PAGE: u32 = 50;
+/// Page size of list requests. A page is held in memory unstripped, and users can make objects
+/// large.
+const PAGE_SIZE: u32 = 50;
 
-/// Namespace and name.
+/// The namespace and name of an object or of a group of objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Namespace; empty for objects of the whole cluster.
+    /// The namespace. Empty for cluster-scoped objects.
     pub namespace: String,
-    /// Name.
+    /// The name of the object or group.
     pub name: String,
 }
 
 impl Key {
-    /// The key of an object of the whole cluster.
+    /// Returns the key of a cluster-scoped object.
     pub fn global(name: &str) -> Self {
         Self {
             namespace: String::new(),
@@ -41,7 +41,7 @@ impl Key {
         }
     }
 
-    /// An object's own key.
+    /// Returns the key of `object`.
     pub fn of<K: Resource>(object: &K) -> Self {
         Self {
             namespace: object.namespace().unwrap_or_default(),
@@ -59,31 +59,30 @@ impl std::fmt::Display for Key {
 /// How objects are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grouping {
-    /// By namespace and the value of this label; objects without it are not kept.
+    /// By namespace and the value of this label. Objects without the label are not added.
     Label(&'static str),
-    /// Each by itself.
+    /// Each object is its own group.
     Own,
 }
 
 /// Whether a deleted object may still be needed.
 pub type Remembers<K> = Box<dyn Fn(&K) -> bool + Send + Sync>;
 
-/// What is special about one kind.
+/// The cache configuration for one kind.
 pub struct Rules<K> {
     /// How objects are grouped.
     pub grouping: Grouping,
-    /// Drops what no decision reads, before an object is kept.
+    /// Strips unused fields before an object is cached.
     pub slim: fn(&mut K),
-    /// Whether two states of an object mean the same to every decision: such a change touches
-    /// nobody.
+    /// Whether two versions of an object are equivalent. Such an update triggers no reconcile.
     pub is_same: fn(&K, &K) -> bool,
-    /// Which deleted objects are remembered, each for as long as this says so. What anybody can make
-    /// must not be among them: nothing else bounds their number.
+    /// Retains a deleted object while this predicate is true. It must exclude objects that any user
+    /// can create, because nothing else limits the number of retained objects.
     pub remembers: Option<Remembers<K>>,
 }
 
 impl<K: Resource + Clone + PartialEq> Rules<K> {
-    /// Objects are kept whole, and every change of something that is kept counts.
+    /// Returns rules that cache complete objects and report every change to a cached field.
     pub fn whole(grouping: Grouping) -> Self {
         Self {
             grouping,
@@ -93,14 +92,14 @@ impl<K: Resource + Clone + PartialEq> Rules<K> {
         }
     }
 
-    /// The same without what `slim` drops.
+    /// Sets the function that strips unused fields.
     #[must_use]
     pub fn slimmed(self, slim: fn(&mut K)) -> Self {
         Self { slim, ..self }
     }
 }
 
-/// Whether two states of an object differ in nothing but their version.
+/// Whether two objects are equal except for their `resourceVersion`.
 pub fn is_same_but_version<K: Resource + Clone + PartialEq>(before: &K, after: &K) -> bool {
     let mut before = before.clone();
     let version = after.meta().resource_version.clone();
@@ -124,72 +123,72 @@ fn groups_in<'a, K>(
         .take_while(move |(key, _)| key.namespace == namespace)
 }
 
-/// Another group than `now` that has an object of this namespace and name.
-fn other_group<K: Resource>(groups: &Groups<K>, object: &K, now: Option<&Key>) -> Option<Key> {
+/// Finds a group other than `except` that has an object with the same namespace and name.
+fn other_group<K: Resource>(groups: &Groups<K>, object: &K, except: Option<&Key>) -> Option<Key> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-    let mut near = groups_in(groups, &namespace);
-    let found = near.find(|(key, group)| Some(*key) != now && group.contains_key(&name));
+    let mut candidates = groups_in(groups, &namespace);
+    let found = candidates.find(|(key, group)| Some(*key) != except && group.contains_key(&name));
     found.map(|(key, _)| key.clone())
 }
 
 fn remove<K>(groups: &mut Groups<K>, key: &Key, name: &str) -> Option<Arc<K>> {
     let group = groups.get_mut(key)?;
-    let gone = group.remove(name);
+    let removed = group.remove(name);
     if group.is_empty() {
         groups.remove(key);
     }
-    gone
+    removed
 }
 
-/// Objects of one kind.
+/// A watch cache for objects of one kind.
 pub struct Cache<K> {
     rules: Rules<K>,
     state: RwLock<State<K>>,
 }
 
-/// What became of the first list of a scope.
+/// The state of the initial list request for a scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FirstList {
-    /// Nothing yet.
+    /// The list has not completed yet.
     #[default]
     Awaited,
-    /// The API server refuses it: a namespace that is gone takes along the permission to read it.
+    /// The API server rejected the list. Deleting a namespace also removes permission to read it.
     Refused,
-    /// It is complete.
+    /// The list is complete.
     Arrived,
 }
 
 struct State<K> {
     groups: Groups<K>,
-    /// What was deleted and is remembered.
+    /// Deleted objects that are still retained.
     deleted: BTreeMap<Key, Arc<K>>,
-    /// First lists and lists after an interruption, while they arrive: by scope.
-    arriving: BTreeMap<String, Groups<K>>,
-    /// By scope.
+    /// Initial lists and relists that are in progress, by scope.
+    pending_lists: BTreeMap<String, Groups<K>>,
+    /// The state of each scope's initial list.
     first_lists: BTreeMap<String, FirstList>,
 }
 
 impl<K: Resource + Clone> Cache<K> {
-    /// An empty cache.
+    /// Creates an empty cache.
     pub fn new(rules: Rules<K>) -> Arc<Self> {
         Arc::new(Self {
             rules,
             state: RwLock::new(State {
                 groups: BTreeMap::new(),
                 deleted: BTreeMap::new(),
-                arriving: BTreeMap::new(),
+                pending_lists: BTreeMap::new(),
                 first_lists: BTreeMap::new(),
             }),
         })
     }
 
-    /// What became of the first list of `scope`: a namespace, or nothing for all.
+    /// Returns the state of the initial list of `scope`: a namespace, or empty for all namespaces.
     pub fn first_list(&self, scope: &str) -> FirstList {
         let state = self.read();
         state.first_lists.get(scope).copied().unwrap_or_default()
     }
 
-    fn refuse(&self, scope: &str) {
+    fn mark_rejected(&self, scope: &str) {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let first_list = state.first_lists.entry(scope.to_owned()).or_default();
         if *first_list == FirstList::Awaited {
@@ -197,7 +196,7 @@ impl<K: Resource + Clone> Cache<K> {
         }
     }
 
-    /// Objects of one group.
+    /// Returns the objects of one group.
     pub fn group(&self, key: &Key) -> Vec<Arc<K>> {
         self.read()
             .groups
@@ -206,7 +205,7 @@ impl<K: Resource + Clone> Cache<K> {
             .unwrap_or_default()
     }
 
-    /// The object with this key, for caches that group each object by itself.
+    /// Returns the object with this key. Only for caches with [`Grouping::Own`].
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
         self.read()
             .groups
@@ -214,20 +213,20 @@ impl<K: Resource + Clone> Cache<K> {
             .and_then(|group| group.get(&key.name).cloned())
     }
 
-    /// The object with this key as it was when it was deleted, if it is remembered.
+    /// Returns the last state of a deleted object, if it is still retained.
     pub fn deleted(&self, key: &Key) -> Option<Arc<K>> {
         self.read().deleted.get(key).cloned()
     }
 
-    fn remember(&self, state: &mut State<K>, object: Arc<K>) {
+    fn retain_deleted(&self, state: &mut State<K>, object: Arc<K>) {
         if let Some(is_needed) = &self.rules.remembers {
             state.deleted.insert(Key::of(&*object), object);
             state.deleted.retain(|_, object| is_needed(object));
         }
     }
 
-    /// The object of this name, in whatever group it is.
-    fn known(&self, key: &Key) -> Option<K> {
+    /// Searches all groups for the object with this key.
+    fn find(&self, key: &Key) -> Option<K> {
         let state = self.read();
         let mut groups = state.groups.iter();
         groups.find_map(|(group, objects)| {
@@ -236,12 +235,12 @@ impl<K: Resource + Clone> Cache<K> {
         })
     }
 
-    /// Every group's key.
+    /// Returns the keys of all groups.
     pub fn keys(&self) -> Vec<Key> {
         self.read().groups.keys().cloned().collect()
     }
 
-    /// Every object.
+    /// Returns all objects.
     pub fn all(&self) -> Vec<Arc<K>> {
         self.read()
             .groups
@@ -250,11 +249,12 @@ impl<K: Resource + Clone> Cache<K> {
             .collect()
     }
 
-    /// Every object of a namespace.
+    /// Returns all objects in a namespace.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         let state = self.read();
-        let near = groups_in(&state.groups, namespace);
-        near.flat_map(|(_, group)| group.values().cloned())
+        let candidates = groups_in(&state.groups, namespace);
+        candidates
+            .flat_map(|(_, group)| group.values().cloned())
             .collect()
     }
 
@@ -273,38 +273,41 @@ impl<K: Resource + Clone> Cache<K> {
         })
     }
 
-    /// The same; who has lost the label stays where it was: it is still there, and may get the label back.
+    /// Returns the object's group. An object that has lost its label stays in its previous group,
+    /// because it still exists and the label may be restored.
     fn group_in(&self, groups: &Groups<K>, object: &K) -> Option<Key> {
         self.group_of(object)
             .or_else(|| other_group(groups, object, None))
     }
 
-    /// Comes before anything else is done with an object: it may be what gives it its group.
-    fn slim(&self, mut object: K) -> Arc<K> {
+    /// Strips unused fields. This must run first, because it may set the grouping label.
+    fn strip(&self, mut object: K) -> Arc<K> {
         object.meta_mut().managed_fields = None;
         (self.rules.slim)(&mut object);
         Arc::new(object)
     }
 
-    /// Takes what the API server answered to a write that was guarded by the version of `before`, so
-    /// that the watch brings no news of it. Only while `before` is what is known: then nothing was
-    /// missed, and an object that is gone stays gone.
+    /// Stores the response to a write that was guarded by the `resourceVersion` of `before`, so
+    /// that the resulting watch event triggers no reconcile.
+    ///
+    /// Does nothing unless the cache still holds `before`. No update is therefore missed, and a
+    /// deleted object is not restored.
     pub fn advance(&self, before: &K, after: K) {
-        let after = self.slim(after);
+        let after = self.strip(after);
         let Some(key) = self.group_of(&after) else {
             return;
         };
         let version = before.meta().resource_version.as_ref();
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let group = state.groups.get_mut(&key);
-        if let Some(known) = group.and_then(|group| group.get_mut(&after.name_any()))
-            && known.meta().resource_version.as_ref() == version
+        if let Some(cached) = group.and_then(|group| group.get_mut(&after.name_any()))
+            && cached.meta().resource_version.as_ref() == version
         {
-            *known = after;
+            *cached = after;
         }
     }
 
-    /// Whether two states of a group mean the same to every decision.
+    /// Whether two versions of a group contain equivalent objects.
     fn is_same(&self, before: Option<&Group<K>>, after: Option<&Group<K>>) -> bool {
         let (Some(before), Some(after)) = (before, after) else {
             return false;
@@ -316,14 +319,14 @@ impl<K: Resource + Clone> Cache<K> {
             })
     }
 
-    /// Takes one event of the watch over `scope` (a namespace, or nothing for all); answers the
-    /// groups that it touches.
+    /// Applies an event from the watch on `scope` (a namespace, or empty for all namespaces).
+    /// Returns the keys of the groups that changed.
     pub fn take(&self, scope: &str, event: Event<K>) -> Vec<Key> {
         let mut guard = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let state = &mut *guard;
         match event {
             Event::Apply(object) => {
-                let object = self.slim(object);
+                let object = self.strip(object);
                 let Some(key) = self.group_in(&state.groups, &object) else {
                     return vec![];
                 };
@@ -340,64 +343,67 @@ impl<K: Resource + Clone> Cache<K> {
                 iter::once(key).chain(former).collect()
             }
             Event::Delete(object) => {
-                let object = self.slim(object);
+                let object = self.strip(object);
                 let Some(key) = self.group_in(&state.groups, &object) else {
                     return vec![];
                 };
-                if let Some(gone) = remove(&mut state.groups, &key, &object.name_any()) {
-                    self.remember(state, gone);
+                if let Some(removed) = remove(&mut state.groups, &key, &object.name_any()) {
+                    self.retain_deleted(state, removed);
                 }
                 vec![key]
             }
             Event::Init => {
-                state.arriving.insert(scope.to_owned(), BTreeMap::new());
+                state
+                    .pending_lists
+                    .insert(scope.to_owned(), BTreeMap::new());
                 vec![]
             }
             Event::InitApply(object) => {
-                let (object, arriving) = (self.slim(object), state.arriving.get_mut(scope));
-                if let (Some(key), Some(arriving)) = (self.group_of(&object), arriving) {
-                    let group = arriving.entry(key).or_default();
+                let (object, pending_lists) =
+                    (self.strip(object), state.pending_lists.get_mut(scope));
+                if let (Some(key), Some(pending_lists)) = (self.group_of(&object), pending_lists) {
+                    let group = pending_lists.entry(key).or_default();
                     group.insert(object.name_any(), object);
                 }
                 vec![]
             }
             Event::InitDone => {
-                let is_ours = |key: &Key| scope.is_empty() || key.namespace == scope;
-                let arrived = state.arriving.remove(scope).unwrap_or_default();
-                let before = state.groups.extract_if(.., |key, _| is_ours(key));
+                let in_scope = |key: &Key| scope.is_empty() || key.namespace == scope;
+                let listed = state.pending_lists.remove(scope).unwrap_or_default();
+                let before = state.groups.extract_if(.., |key, _| in_scope(key));
                 let before: Groups<K> = before.collect();
-                // After an interruption most is as it was, and touches nobody.
-                let keys: BTreeSet<&Key> = before.keys().chain(arrived.keys()).collect();
-                let differs = |key: &&Key| !self.is_same(before.get(*key), arrived.get(*key));
-                let touched = keys.into_iter().filter(differs).cloned().collect();
+                // Most groups are unchanged after a relist and need no reconcile.
+                let keys: BTreeSet<&Key> = before.keys().chain(listed.keys()).collect();
+                let differs = |key: &&Key| !self.is_same(before.get(*key), listed.get(*key));
+                let changed = keys.into_iter().filter(differs).cloned().collect();
                 let before = before.into_values().flat_map(BTreeMap::into_values);
-                // What is not in the new list was deleted while nobody watched.
-                let is_here = |object: &Arc<K>| {
-                    let group = self.group_of(object).and_then(|key| arrived.get(&key));
+                // Objects missing from the new list were deleted while the watch was down.
+                let is_listed = |object: &Arc<K>| {
+                    let group = self.group_of(object).and_then(|key| listed.get(&key));
                     group.is_some_and(|group| group.contains_key(&object.name_any()))
                 };
-                let gone = before.filter(|object| !is_here(object));
-                gone.for_each(|object| self.remember(state, object));
-                state.groups.extend(arrived);
+                let removed = before.filter(|object| !is_listed(object));
+                removed.for_each(|object| self.retain_deleted(state, object));
+                state.groups.extend(listed);
                 let scope = scope.to_owned();
                 state.first_lists.insert(scope, FirstList::Arrived);
-                touched
+                changed
             }
         }
     }
 }
 
-/// The event with what was known before of an object that its type cannot hold, because its
-/// definition changed or is wider than the type. One such object must neither end the watch over all
-/// others nor look as if it were gone.
-fn readable<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) -> Option<Event<K>> {
+/// Replaces an undecodable object in `event` with its last cached state, or drops the event if
+/// there is none. Decoding fails if the schema has changed or allows more than the Rust type. Such
+/// an object must neither end the watch nor appear deleted.
+fn decode_event<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) -> Option<Event<K>> {
     let read = |item: Item<K>| {
         let key = Key::of(&item);
         let kind = std::any::type_name::<K>();
         item.0.map_or_else(
             |error| {
-                tracing::warn!(kind, object = %key, %error, "object cannot be read; its last state counts");
-                cache.known(&key)
+                tracing::warn!(kind, object = %key, %error, "cannot decode object; using its last known state");
+                cache.find(&key)
             },
             Some,
         )
@@ -411,22 +417,22 @@ fn readable<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) -> Opt
     }
 }
 
-/// Watches `api`, which covers `scope`, into `cache` for ever; calls `touched` for each group that
-/// an event touches.
+/// Watches `api`, which covers `scope`, and keeps `cache` up to date. Calls `changed` for each
+/// group that changes. Never returns; errors are logged and retried.
 pub async fn keep<K>(
     api: Api<Item<K>>,
     scope: String,
     config: watcher::Config,
     cache: Arc<Cache<K>>,
-    touched: impl Fn(Key),
+    changed: impl Fn(Key),
 ) where
     K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    let config = config.timeout(WATCH_SECONDS).page_size(PAGE);
+    let config = config.timeout(WATCH_SECONDS).page_size(PAGE_SIZE);
     let mut stream = std::pin::pin!(watch(api, config).default_backoff());
     while let Some(event) = stream.next().await {
-        match event.map(|event| readable(&cache, event)) {
-            Ok(Some(event)) => cache.take(&scope, event).into_iter().for_each(&touched),
+        match event.map(|event| decode_event(&cache, event)) {
+            Ok(Some(event)) => cache.take(&scope, event).into_iter().for_each(&changed),
             Ok(None) => {}
             Err(error) => {
                 let kind = std::any::type_name::<K>();
@@ -434,17 +440,17 @@ pub async fn keep<K>(
                     kind,
                     scope,
                     error = describe(&error),
-                    "watch interrupted; it is tried again"
+                    "watch interrupted; retrying"
                 );
                 if is_refusal(&error) {
-                    cache.refuse(&scope);
+                    cache.mark_rejected(&scope);
                 }
             }
         }
     }
 }
 
-/// Whether the API server understood and will not answer, however often it is asked.
+/// Whether the list failed with 403 or 404, which a retry alone does not fix.
 fn is_refusal(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::InitialListFailed(kube::Error::Api(status)) if status.is_forbidden() || status.is_not_found())
 }

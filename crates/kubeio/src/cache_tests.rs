@@ -25,10 +25,10 @@ fn a_new_list_of_one_namespace_leaves_the_others_alone() {
     let cache = Cache::new(Rules::whole(Grouping::Own));
     list(&cache, "a", &[object("a", "x", "1"), object("a", "y", "1")]);
     assert_eq!(cache.first_list("b"), FirstList::Awaited);
-    cache.refuse("b");
+    cache.mark_rejected("b");
     assert_eq!(cache.first_list("b"), FirstList::Refused);
     list(&cache, "b", &[object("b", "x", "1")]);
-    cache.refuse("b");
+    cache.mark_rejected("b");
     assert_eq!(cache.first_list("b"), FirstList::Arrived);
     list(&cache, "a", &[object("a", "y", "1")]);
     let names: Vec<_> = cache.keys().iter().map(ToString::to_string).collect();
@@ -36,7 +36,7 @@ fn a_new_list_of_one_namespace_leaves_the_others_alone() {
 }
 
 #[test]
-fn a_new_list_touches_only_what_changed() {
+fn a_relist_reports_only_changed_groups() {
     let cache = Cache::new(Rules::whole(Grouping::Own));
     let [x, y, z] = ["x", "y", "z"].map(|name| object("a", name, "1"));
     let names = |keys: Vec<Key>| keys.into_iter().map(|key| key.name).collect::<Vec<_>>();
@@ -52,7 +52,7 @@ fn a_new_list_touches_only_what_changed() {
 }
 
 #[test]
-fn an_object_that_cannot_be_read_hides_no_other() {
+fn an_undecodable_object_does_not_affect_others() {
     let objects = serde_json::json!([
         {"metadata": {"namespace": "a", "name": "good"}, "data": {"text": "1"}},
         {"metadata": {"namespace": "a", "name": "bad"}, "data": 7},
@@ -64,29 +64,29 @@ fn an_object_that_cannot_be_read_hides_no_other() {
         .chain(objects.into_iter().map(Event::InitApply))
         .chain([Event::InitDone])
     {
-        readable(&cache, event).map(|event| cache.take("", event));
+        decode_event(&cache, event).map(|event| cache.take("", event));
     }
     let names = || cache.keys().into_iter().map(|key| key.name);
     assert_eq!(names().collect::<Vec<_>>(), ["better", "good"]);
-    // One that was read before is still there when it cannot be read any more, until it is gone.
+    // A cached object that becomes undecodable stays in the cache until it is deleted.
     let unreadable = || {
         let object = serde_json::json!({"metadata": {"namespace": "a", "name": "good"}, "data": 7});
         serde_json::from_value::<Item<ConfigMap>>(object).unwrap()
     };
     for event in [Event::Init, Event::InitApply(unreadable()), Event::InitDone] {
-        readable(&cache, event).map(|event| cache.take("", event));
+        decode_event(&cache, event).map(|event| cache.take("", event));
     }
     assert_eq!(names().collect::<Vec<_>>(), ["good"]);
-    readable(&cache, Event::Delete(unreadable())).map(|event| cache.take("", event));
+    decode_event(&cache, Event::Delete(unreadable())).map(|event| cache.take("", event));
     assert_eq!(names().count(), 0);
 }
 
 #[test]
-fn what_was_deleted_is_remembered_for_as_long_as_it_is_needed() {
+fn deleted_objects_are_retained_while_needed() {
     let is_needed = Arc::new(AtomicBool::new(true));
-    let asked = Arc::clone(&is_needed);
+    let flag = Arc::clone(&is_needed);
     let remembers =
-        move |object: &ConfigMap| object.name_any() != "z" && asked.load(Ordering::Relaxed);
+        move |object: &ConfigMap| object.name_any() != "z" && flag.load(Ordering::Relaxed);
     let cache = Cache::new(Rules {
         remembers: Some(Box::new(remembers)),
         ..Rules::whole(Grouping::Own)
@@ -110,7 +110,7 @@ fn what_was_deleted_is_remembered_for_as_long_as_it_is_needed() {
 }
 
 #[test]
-fn the_answer_to_a_write_is_no_news_later_and_brings_nothing_back() {
+fn a_write_response_suppresses_its_event_and_restores_no_stale_state() {
     let cache = Cache::new(Rules::whole(Grouping::Own));
     let [first, second, third] = ["1", "2", "3"].map(|version| {
         let mut object = object("a", "x", version);
@@ -122,14 +122,14 @@ fn the_answer_to_a_write_is_no_news_later_and_brings_nothing_back() {
     assert_eq!(cache.take("", Event::Apply(second.clone())), vec![]);
     cache.take("", Event::Apply(third.clone()));
     cache.advance(&first, second.clone());
-    assert_eq!(cache.all(), vec![Arc::new(third.clone())], "it is newer");
+    assert_eq!(cache.all(), vec![Arc::new(third.clone())], "stale write");
     cache.take("", Event::Delete(third.clone()));
     cache.advance(&third, second);
-    assert_eq!(cache.all(), vec![], "it is gone");
+    assert_eq!(cache.all(), vec![], "a deleted object was restored");
 }
 
 #[test]
-fn a_change_that_means_nothing_is_kept_and_touches_nobody() {
+fn an_irrelevant_change_is_cached_but_not_reported() {
     let rules = Rules::whole(Grouping::Own).slimmed(|object: &mut ConfigMap| object.data = None);
     let cache = Cache::new(rules);
     assert_eq!(cache.take("", Event::Apply(object("a", "x", "1"))).len(), 1);
@@ -154,30 +154,30 @@ fn an_object_with_another_label_leaves_its_former_group() {
         object
     };
     let take = |owner| {
-        let touched = cache.take("", Event::Apply(labelled(owner)));
-        let names: Vec<_> = touched.into_iter().map(|key| key.name).collect();
+        let changed = cache.take("", Event::Apply(labelled(owner)));
+        let names: Vec<_> = changed.into_iter().map(|key| key.name).collect();
         names.join(" ")
     };
     assert_eq!(take(Some("first")), "first");
     assert_eq!(take(Some("second")), "second first");
     assert_eq!(take(Some("second")), "");
     assert_eq!(cache.all().len(), 1);
-    // It is there until it is deleted.
+    // An object that loses its label stays in its group until it is deleted.
     assert_eq!(take(None), "second");
     assert_eq!(cache.all().len(), 1);
-    let touched = cache.take("", Event::Delete(labelled(None)));
-    assert_eq!(touched.len(), 1);
+    let changed = cache.take("", Event::Delete(labelled(None)));
+    assert_eq!(changed.len(), 1);
     assert_eq!(cache.all().len(), 0);
 }
 
 #[test]
-fn an_object_that_gets_its_group_by_slimming_has_it_in_a_list_as_in_a_watch() {
+fn a_label_set_while_stripping_applies_to_lists_and_watches() {
     let label = |it: &mut ConfigMap| drop(it.labels_mut().insert("of".into(), "group".into()));
     let cache = Cache::new(Rules::whole(Grouping::Label("of")).slimmed(label));
-    let mut liar = object("a", "liar", "1");
-    liar.labels_mut().insert("of".into(), "other".into());
-    let touched = list(&cache, "", &[object("a", "x", "1"), liar.clone()]);
-    assert_eq!(cache.group(&touched[0]).len(), 2);
-    assert_eq!(cache.take("", Event::Delete(liar)), touched);
-    assert_eq!(cache.group(&touched[0]).len(), 1);
+    let mut mislabeled = object("a", "liar", "1");
+    mislabeled.labels_mut().insert("of".into(), "other".into());
+    let changed = list(&cache, "", &[object("a", "x", "1"), mislabeled.clone()]);
+    assert_eq!(cache.group(&changed[0]).len(), 2);
+    assert_eq!(cache.take("", Event::Delete(mislabeled)), changed);
+    assert_eq!(cache.group(&changed[0]).len(), 1);
 }

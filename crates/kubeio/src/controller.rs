@@ -1,8 +1,8 @@
-//! The one loop behind every controller: takes a key, reconciles it within a deadline, says when to
-//! look again.
+//! The worker loop of every controller: takes a key from the queue, reconciles it with a timeout,
+//! and requeues it.
 //!
-//! Invariant: a controller for the leader does nothing in a process that does not lead; a reconcile
-//! that is under way when leadership ends is dropped where it waits.
+//! Invariant: a leader-only controller does nothing on a standby replica. A reconcile that is
+//! running when leadership ends is cancelled at its current await point.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,10 @@ use crate::cache::Key;
 use crate::errors::describe;
 use crate::queue::Queue;
 
-/// Longest time that a worker spends on one object; then it goes on with others, and this one is
-/// tried again.
+/// Timeout of one reconcile. The worker then moves on, and the object is retried later.
 pub const LONGEST: Duration = Duration::from_mins(2);
 
-/// Brings one kind of object from what is to what is wanted.
+/// Reconciles objects of one kind towards their desired state.
 pub trait Controller: Send + Sync + 'static {
     /// Name in logs and metrics.
     const NAME: &'static str;
@@ -27,8 +26,12 @@ pub trait Controller: Send + Sync + 'static {
     /// Why a reconcile failed.
     type Error: Into<tower::BoxError> + Send;
 
-    /// Reconciles one object in an epoch of leadership (0 without one). Answers after which time to
-    /// look again without news; `None` when the object is gone.
+    /// Reconciles one object. `epoch` is the leadership epoch, or 0 on a standby. Returns the delay
+    /// after which to requeue the object, or `None` if it no longer exists.
+    ///
+    /// # Errors
+    ///
+    /// Any error is logged, and the object is retried with exponential backoff.
     fn reconcile(
         &self,
         key: &Key,
@@ -36,19 +39,19 @@ pub trait Controller: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<Duration>, Self::Error>> + Send;
 }
 
-/// How a reconcile went, for metrics.
+/// The result of a reconcile, for metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Outcome {
     /// [`Controller::NAME`].
     pub controller: &'static str,
-    /// Whether it succeeded.
+    /// Whether the reconcile succeeded.
     pub is_ok: bool,
-    /// How long it took.
+    /// Duration of the reconcile.
     pub took: Duration,
 }
 
-/// Works on `queue` for ever. A standby drops keys of a controller for the leader: whoever starts to
-/// lead touches all (see [`touch_when_leading`]).
+/// Runs one worker on `queue`. Never returns. A standby discards the keys of a leader-only
+/// controller, because a new leader enqueues all keys.
 pub async fn work<C: Controller>(
     controller: Arc<C>,
     queue: Arc<Queue>,
@@ -74,9 +77,9 @@ pub async fn work<C: Controller>(
         let outcome = tokio::select! {
             outcome = timeout(LONGEST, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
                 Ok(outcome) => outcome.map_err(|error| describe(&*error.into())),
-                Err(_) => Err(format!("not done after {} s", LONGEST.as_secs())),
+                Err(_) => Err(format!("reconcile timed out after {} s", LONGEST.as_secs())),
             },
-            () = deposed => Err("this replica does not lead any more".to_owned()),
+            () = deposed => Err("this replica is no longer the leader".to_owned()),
         };
         observe(Outcome {
             controller: C::NAME,
@@ -84,15 +87,15 @@ pub async fn work<C: Controller>(
             took: start.elapsed(),
         });
         if let Err(error) = &outcome {
-            tracing::info!(controller = C::NAME, %key, error, "not reconciled; it is tried again");
+            tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
         }
         queue.done(&key, outcome.map_err(|_| ()));
-        // A reconcile that finds nothing to do never waits, and thousands may come at once.
+        // A reconcile with nothing to do never yields, and thousands can be queued at once.
         tokio::task::yield_now().await;
     }
 }
 
-/// Touches every key once whenever this process starts to lead.
+/// Enqueues every key each time this process becomes the leader.
 pub async fn touch_when_leading(
     queue: Arc<Queue>,
     mut leadership: watch::Receiver<Option<u64>>,
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
     use crate::queue::Rank;
 
-    /// Hangs on `stuck`, and records the others.
+    /// Hangs on the key `stuck` and records all other keys.
     #[derive(Default)]
     struct Recorder(Mutex<Vec<(String, u64)>>);
 
@@ -136,18 +139,18 @@ mod tests {
         }
     }
 
-    struct Bench {
+    struct Fixture {
         controller: Arc<Recorder>,
         queue: Arc<Queue>,
         epoch: watch::Sender<Option<u64>>,
     }
 
-    fn bench() -> Bench {
+    fn fixture() -> Fixture {
         let (controller, epoch) = (Arc::new(Recorder::default()), watch::Sender::new(None));
         let queue = Arc::new(Queue::new(|_| Rank::Usual));
-        let (news, touched) = (epoch.subscribe(), Arc::clone(&queue));
-        tokio::spawn(work(Arc::clone(&controller), touched, news, |_| {}));
-        Bench {
+        let (epochs, shared) = (epoch.subscribe(), Arc::clone(&queue));
+        tokio::spawn(work(Arc::clone(&controller), shared, epochs, |_| {}));
+        Fixture {
             controller,
             queue,
             epoch,
@@ -161,7 +164,7 @@ mod tests {
         }
     }
 
-    impl Bench {
+    impl Fixture {
         async fn seen_after(&self, wait: Duration) -> Vec<(String, u64)> {
             tokio::time::sleep(wait).await;
             self.controller
@@ -173,30 +176,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_standby_does_nothing_and_a_new_leader_looks_at_everything_once() {
-        let bench = bench();
-        bench.queue.touch(&key("a"));
-        assert_eq!(bench.seen_after(Duration::from_mins(5)).await, vec![]);
+    async fn a_standby_is_idle_and_a_new_leader_reconciles_every_key_once() {
+        let fixture = fixture();
+        fixture.queue.touch(&key("a"));
+        assert_eq!(fixture.seen_after(Duration::from_mins(5)).await, vec![]);
         let all = || vec![key("a"), key("b")];
-        let queue = Arc::clone(&bench.queue);
-        tokio::spawn(touch_when_leading(queue, bench.epoch.subscribe(), all));
-        bench.epoch.send_replace(Some(7));
-        let seen = bench.seen_after(Duration::from_mins(5)).await;
+        let queue = Arc::clone(&fixture.queue);
+        tokio::spawn(touch_when_leading(queue, fixture.epoch.subscribe(), all));
+        fixture.epoch.send_replace(Some(7));
+        let seen = fixture.seen_after(Duration::from_mins(5)).await;
         assert_eq!(seen, vec![("a".to_owned(), 7), ("b".to_owned(), 7)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_object_that_hangs_frees_its_worker_at_the_deadline_or_with_leadership() {
-        let bench = bench();
-        bench.epoch.send_replace(Some(1));
-        bench.queue.touch(&key("stuck"));
-        assert_eq!(bench.seen_after(Duration::from_secs(1)).await, vec![]);
-        bench.queue.touch(&key("a"));
-        assert_eq!(bench.seen_after(LONGEST / 2).await, vec![]);
-        assert_eq!(bench.seen_after(LONGEST).await, vec![("a".to_owned(), 1)]);
-        bench.epoch.send_replace(Some(2));
-        bench.queue.touch(&key("b"));
-        let seen = bench.seen_after(Duration::from_secs(10)).await;
+    async fn a_hung_reconcile_is_cancelled_by_the_timeout_or_a_leader_change() {
+        let fixture = fixture();
+        fixture.epoch.send_replace(Some(1));
+        fixture.queue.touch(&key("stuck"));
+        assert_eq!(fixture.seen_after(Duration::from_secs(1)).await, vec![]);
+        fixture.queue.touch(&key("a"));
+        assert_eq!(fixture.seen_after(LONGEST / 2).await, vec![]);
+        assert_eq!(fixture.seen_after(LONGEST).await, vec![("a".to_owned(), 1)]);
+        fixture.epoch.send_replace(Some(2));
+        fixture.queue.touch(&key("b"));
+        let seen = fixture.seen_after(Duration::from_secs(10)).await;
         assert!(seen.contains(&("b".to_owned(), 2)), "{seen:?}");
     }
 }

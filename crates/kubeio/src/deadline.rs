@@ -1,7 +1,7 @@
-//! No request to the API server without a deadline.
+//! Adds a deadline to every request to the API server.
 //!
-//! A server or a network that loses power sends no reset: without a limit of its own, a request
-//! waits for the kernel, which gives up after a quarter of an hour or never.
+//! A server or network that loses power sends no TCP reset. Without a deadline, a request waits
+//! until the kernel gives up, which takes 15 minutes or never happens.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use tower::BoxError;
 
 use crate::errors::webhook_denial_as_forbidden;
 
-/// Time for a request and the whole of its answer. An admission webhook can take 30 seconds, and only
-/// the API server's response then names it.
+/// Timeout for a request, including the response body. An admission webhook can take 30 seconds,
+/// and only the API server's response then names the webhook.
 pub const ANSWER: Duration = Duration::from_secs(35);
-/// Seconds after which the server is to end a watch by itself, whether there was news or not.
+/// Seconds after which the server closes a watch, whether or not it has sent events.
 pub const WATCH_SECONDS: u32 = 120;
-/// Longest silence of a watch: only a connection that is dead is silent for longer.
+/// Idle timeout of a watch. Only a dead connection is idle for longer.
 pub const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
-/// The same client with these deadlines. It reports every denial by a webhook as 403 Forbidden.
+/// Wraps `client` with deadlines. The wrapper reports every webhook denial as 403 Forbidden.
 pub fn with_deadlines(client: &Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     let inner = client.clone();
@@ -40,13 +40,13 @@ pub fn is_watch<B>(request: &Request<B>) -> bool {
     query.split('&').any(|pair| pair == "watch=true")
 }
 
-type AnswerBody = http_body_util::combinators::UnsyncBoxBody<bytes::Bytes, BoxError>;
+type ResponseBody = http_body_util::combinators::UnsyncBoxBody<bytes::Bytes, BoxError>;
 
-async fn send(client: &Client, request: Request<Body>) -> Result<Response<AnswerBody>, BoxError> {
+async fn send(client: &Client, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
     let is_watch = is_watch(&request);
     let deadline = tokio::time::Instant::now() + ANSWER;
-    let answer = timeout_at(deadline, client.send(request)).await??;
-    let (mut parts, body) = answer.into_parts();
+    let response = timeout_at(deadline, client.send(request)).await??;
+    let (mut parts, body) = response.into_parts();
     let body = if is_watch {
         let frames = try_unfold(body, |mut body| async move {
             let frame = timeout(WATCH_SILENCE, body.frame()).await?;
@@ -54,11 +54,11 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Answer
         });
         StreamBody::new(frames).boxed_unsync()
     } else {
-        let mut whole = timeout_at(deadline, body.collect()).await??.to_bytes();
-        if let Some(denial) = webhook_denial_as_forbidden(parts.status, &whole) {
-            (parts.status, whole) = (StatusCode::FORBIDDEN, denial.into());
+        let mut content = timeout_at(deadline, body.collect()).await??.to_bytes();
+        if let Some(denial) = webhook_denial_as_forbidden(parts.status, &content) {
+            (parts.status, content) = (StatusCode::FORBIDDEN, denial.into());
         }
-        Full::new(whole)
+        Full::new(content)
             .map_err(|never| match never {})
             .boxed_unsync()
     };

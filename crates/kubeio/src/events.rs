@@ -1,7 +1,7 @@
-//! Events: what happened, once each, as a readable story in `kubectl describe`.
+//! Publishes Kubernetes events, which `kubectl describe` shows as an object's history.
 //!
-//! kube's own recorder folds events of one reason into a series and keeps the first text; here each
-//! member's joining is a line.
+//! The recorder in `kube` merges events with the same reason into a series and keeps only the first
+//! message. This module publishes each event separately, for example one per joining member.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -12,23 +12,23 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Client;
 use kube::api::{Api, ObjectMeta, PostParams};
 
-/// Longest text of an event that the API server takes.
-const LONGEST_NOTE: usize = 1000;
+/// Number of characters to which a message is truncated, because the API server limits its size.
+const MAX_NOTE_CHARS: usize = 1000;
 /// Period in which [`Events::warn_once`] publishes a warning only once.
 const REPEAT_SECONDS: i64 = 600;
 
-/// What happened.
+/// The content of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct News {
-    /// Whether a person should look.
+    /// Whether the event type is `Warning` rather than `Normal`.
     pub is_warning: bool,
-    /// CamelCase, stable.
+    /// A stable, machine-readable reason in CamelCase.
     pub reason: String,
-    /// For people.
+    /// A human-readable message.
     pub note: String,
 }
 
-/// Writes events; one that cannot be written is lost, and said in the log.
+/// Publishes events on a best-effort basis. A failure is logged and not retried.
 #[derive(Clone)]
 pub struct Events {
     client: Client,
@@ -36,14 +36,14 @@ pub struct Events {
 }
 
 impl Events {
-    /// Events of the controllers that are called `reporter`.
+    /// Creates a publisher that names `reporter` as the reporting controller.
     pub fn new(client: Client, reporter: &'static str) -> Self {
         Self { client, reporter }
     }
 
-    /// Writes one event about an object.
-    pub async fn publish(&self, object: &ObjectReference, news: News) {
-        self.create(object, news, Timestamp::now().as_nanosecond())
+    /// Publishes one event about an object.
+    pub async fn publish(&self, object: &ObjectReference, content: News) {
+        self.create(object, content, Timestamp::now().as_nanosecond())
             .await;
     }
 
@@ -53,15 +53,15 @@ impl Events {
         let mut hasher = DefaultHasher::new();
         let period = Timestamp::now().as_second() / REPEAT_SECONDS;
         (&object.uid, reason, &note, period).hash(&mut hasher);
-        let news = News {
+        let content = News {
             is_warning: true,
             reason: reason.to_owned(),
             note,
         };
-        self.create(object, news, hasher.finish().into()).await;
+        self.create(object, content, hasher.finish().into()).await;
     }
 
-    async fn create(&self, object: &ObjectReference, news: News, id: i128) {
+    async fn create(&self, object: &ObjectReference, content: News, id: i128) {
         let now = Timestamp::now();
         let name = object.name.clone().unwrap_or_default();
         let namespace = object
@@ -76,12 +76,19 @@ impl Events {
             },
             action: Some("Reconcile".to_owned()),
             event_time: Some(MicroTime(now)),
-            note: Some(news.note.chars().take(LONGEST_NOTE).collect()),
-            reason: Some(news.reason),
+            note: Some(content.note.chars().take(MAX_NOTE_CHARS).collect()),
+            reason: Some(content.reason),
             regarding: Some(object.clone()),
             reporting_controller: Some(format!("backlot.dev/{}", self.reporter)),
             reporting_instance: Some(format!("backlot-{}", self.reporter)),
-            type_: Some(if news.is_warning { "Warning" } else { "Normal" }.to_owned()),
+            type_: Some(
+                if content.is_warning {
+                    "Warning"
+                } else {
+                    "Normal"
+                }
+                .to_owned(),
+            ),
             ..Event::default()
         };
         let api: Api<Event> = Api::namespaced(self.client.clone(), &namespace);
@@ -89,7 +96,7 @@ impl Events {
             tracing::debug!(
                 object = name,
                 error = crate::errors::describe(&error),
-                "event not written"
+                "cannot publish event"
             );
         }
     }

@@ -1,5 +1,5 @@
-//! One object of a list or a watch. Whatever is in it, the others are read: its text is split
-//! without a limit of depth, and decoded by itself.
+//! Decodes each object of a list or watch separately, so that a malformed object does not affect
+//! the others. The JSON is split into objects without a nesting limit.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,21 +11,21 @@ use serde::de::value::MapDeserializer;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::{RawValue, to_raw_value};
 
-/// An object without its managed fields, which anybody can nest as deeply as they like; or what is
-/// known of one that its type cannot hold.
+/// A decoded object, or the metadata of an object that cannot be decoded. `managedFields` is
+/// dropped, because any user can nest it to an arbitrary depth.
 #[derive(Clone, Debug)]
 pub struct Item<K>(pub Result<K, Box<Unreadable>>);
 
-/// An object that its type cannot hold.
+/// An object that cannot be decoded into its Rust type.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct Unreadable {
     error: String,
-    /// Which object it is, at which version.
+    /// The object's identity, labels and `resourceVersion`.
     metadata: ObjectMeta,
 }
 
-/// Texts of an object's fields, not decoded yet.
+/// The raw JSON of each field of an object.
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 fn decode<'a, K: DeserializeOwned>(

@@ -1,13 +1,13 @@
-//! Which replica leads, with an epoch that agents check. A Lease is written only when leadership
-//! changes hands: an idle operator writes nothing.
+//! Leader election among replicas, with an epoch that agents use as a fencing token (ADR 12). The
+//! Lease is written only when leadership changes, so an idle operator makes no writes.
 //!
-//! The leader reads the Lease every few seconds and leads only while its last read showed itself. A
-//! standby asks the leader's own address whether it lives *and leads*, and takes the Lease (guarded
-//! by resourceVersion, with a higher epoch) after a period of silence.
+//! The leader reads the Lease every few seconds and leads only while the Lease names it. A standby
+//! probes the leader's address to check that it is alive *and leading*. If the probes fail for long
+//! enough, the standby acquires the Lease with a higher epoch, guarded by `resourceVersion`.
 //!
-//! Invariant: [`Leadership::epoch`] is `Some` only within [`CONFIRMED`] after a read of the Lease
-//! that showed this replica. So two never lead side by side for longer than that, whatever the
-//! network does; meanwhile agents refuse the older epoch once they have seen the newer one.
+//! Invariant: [`Leadership::epoch`] is `Some` only within [`CONFIRM_DEADLINE`] of a read of the
+//! Lease that named this replica. Two leaders therefore never overlap for longer, whatever the
+//! network does. During an overlap, agents reject the older epoch once they have seen the newer.
 
 use crate::errors::describe;
 use std::sync::Arc;
@@ -26,70 +26,70 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Annotation with the address at which the holder answers.
+/// Annotation with the address at which the holder responds to probes.
 const ADDRESS: &str = "backlot.dev/address";
 /// Annotation with the epoch of the leadership.
 const EPOCH: &str = "backlot.dev/epoch";
 /// Annotation with the public key of the process that holds the Lease.
 const KEY: &str = "backlot.dev/key";
-/// Time between two reads of the Lease, and the longest that one of them may take.
+/// Interval between reads of the Lease, and the timeout of each attempt.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Time after a read that showed this replica in which it leads without another one.
-pub const CONFIRMED: Duration = Duration::from_secs(10);
-/// Silence of the holder after which a standby takes over: longer than [`CONFIRMED`].
-const SILENCE: Duration = Duration::from_secs(11);
-/// Longest silence that a standby waits for, when it cannot hear holders that live.
-const LONGEST_SILENCE: Duration = Duration::from_mins(5);
-/// Deadline of the question whether the holder lives.
-const PROOF: Duration = Duration::from_secs(2);
-/// Longest answer to that question, in bytes.
-const LONGEST_PROOF: u64 = 4096;
-/// Seconds that a reported epoch may be ahead of the clock. Epochs have 32 bits: who could raise
-/// them at will would use them up for every database.
-const MOST_AHEAD: u64 = 10 * 365 * 24 * 3600;
-/// Shortest time between two epochs of one leader. Another epoch interrupts work on every object, and
-/// who reports one that was seen may do so to that end.
-const TERM: Duration = Duration::from_mins(10);
+/// How long a replica remains the leader after its last successful read of the Lease.
+pub const CONFIRM_DEADLINE: Duration = Duration::from_secs(10);
+/// How long probes must fail before a standby takes over. Longer than [`CONFIRM_DEADLINE`].
+const TAKEOVER_DELAY: Duration = Duration::from_secs(11);
+/// Upper limit of the takeover delay, which grows while running replicas cannot reach each other.
+const MAX_TAKEOVER_DELAY: Duration = Duration::from_mins(5);
+/// Timeout of one probe of the holder.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum size of a probe response, in bytes.
+const MAX_PROBE_BYTES: u64 = 4096;
+/// Seconds that a reported epoch may be ahead of the clock. Epochs have 32 bits, so a member that
+/// could raise them freely could exhaust them for every database.
+const MAX_SECONDS_AHEAD: u64 = 10 * 365 * 24 * 3600;
+/// Minimum interval between epoch increases by one leader. A new epoch cancels all running
+/// reconciles, which a malicious member could exploit by reporting ever higher epochs.
+const MIN_EPOCH_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The highest epoch that somebody who obeys operators has seen. Clones are the same.
+/// The highest operator epoch that any agent has reported. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct SeenEpoch(Arc<AtomicU64>);
 
 impl SeenEpoch {
-    /// Somebody has seen this epoch, and refuses lower ones. One that no operator can have had is not
-    /// believed.
+    /// Records that an agent has seen `epoch` and rejects lower epochs. Ignores an epoch that is
+    /// too far ahead of the clock to be genuine.
     pub fn raise(&self, epoch: u64) {
-        if epoch <= seconds().saturating_add(MOST_AHEAD) {
+        if epoch <= unix_seconds().saturating_add(MAX_SECONDS_AHEAD) {
             self.0.fetch_max(epoch, Ordering::Relaxed);
         }
     }
 
-    /// The highest one.
+    /// Returns the highest recorded epoch.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// One process's part in leadership.
+/// One process's participation in leader election.
 pub struct Leadership {
     leases: Api<Lease>,
     /// Name of the Lease.
     name: String,
-    /// Unique name: pod and a random part, so that a restarted process is another holder with
-    /// another epoch.
+    /// The pod name with a random suffix, so that a restarted process is a new holder with a new
+    /// epoch.
     identity: String,
-    /// `address:port` where it answers.
+    /// The `address:port` at which this process responds to probes.
     address: String,
-    /// Proves to standbys that it is the process that took the Lease: its address may belong to
-    /// somebody else by now.
+    /// Proves to standbys that this process acquired the Lease. The address alone is no proof,
+    /// because another pod can reuse it.
     keys: Ed25519KeyPair,
     epoch: watch::Sender<Option<u64>>,
     seen: SeenEpoch,
 }
 
-/// No key could be made.
+/// The signing key for leader election could not be generated.
 #[derive(Debug, thiserror::Error)]
-#[error("no key could be made: the system gives no random numbers")]
+#[error("cannot generate the leader election key: the system's random number generator failed")]
 pub struct NoKey;
 
 enum Step {
@@ -98,7 +98,11 @@ enum Step {
 }
 
 impl Leadership {
-    /// A candidate for the Lease `name`; `pod` is its pod's name.
+    /// Creates a candidate for the Lease `name`. `pod` is the name of this process's pod.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signing key cannot be generated.
     pub fn new(
         leases: Api<Lease>,
         name: &str,
@@ -118,60 +122,61 @@ impl Leadership {
         })
     }
 
-    /// The epoch while this process leads.
+    /// Returns the epoch, or `None` if this process is not the leader.
     pub fn epoch(&self) -> Option<u64> {
         *self.epoch.borrow()
     }
 
-    /// News of [`Self::epoch`].
+    /// Subscribes to changes of [`Self::epoch`].
     pub fn subscribe(&self) -> watch::Receiver<Option<u64>> {
         self.epoch.subscribe()
     }
 
-    /// Answers who asks whether the leader lives: only while this process leads.
+    /// Signs the challenge of a standby's probe. Returns `None` if this process is not the leader.
     pub fn prove(&self, challenge: &str) -> Option<String> {
         self.epoch()?;
-        let signature = self.keys.sign(claim(&self.identity, challenge).as_bytes());
+        let signature = self
+            .keys
+            .sign(signed_text(&self.identity, challenge).as_bytes());
         Some(BASE64.encode(signature))
     }
 
-    /// Takes part for ever.
+    /// Runs the leader election loop. Never returns.
     pub async fn run(&self) {
         let mut confirmed = Instant::now();
-        let mut last_heard = Instant::now();
-        let mut patience = SILENCE;
+        let mut last_contact = Instant::now();
+        let mut delay = TAKEOVER_DELAY;
         let mut last_raised = None::<Instant>;
         loop {
             let began = Instant::now();
-            let may_raise = last_raised.is_none_or(|raised| raised.elapsed() >= TERM);
-            let step = timeout(PERIOD, self.step(last_heard + patience, may_raise)).await;
-            match step.map_err(|_| "the API server does not answer".to_owned()) {
-                Ok(Ok(Step::Leads(number))) => {
+            let may_raise = last_raised.is_none_or(|raised| raised.elapsed() >= MIN_EPOCH_INTERVAL);
+            let step = timeout(PERIOD, self.step(last_contact + delay, may_raise)).await;
+            match step.map_err(|_| "the request to the API server timed out".to_owned()) {
+                Ok(Ok(Step::Leads(epoch))) => {
                     confirmed = began;
-                    // Who takes over from this replica is heard of from then on: its silence
-                    // begins there.
-                    last_heard = Instant::now();
-                    if self.epoch() != Some(number) {
+                    // If another replica takes over, the takeover delay counts from here.
+                    last_contact = Instant::now();
+                    if self.epoch() != Some(epoch) {
                         if self.epoch().is_some() {
                             last_raised = Some(began);
                         }
-                        tracing::info!(epoch = number, holder = self.identity, "leads");
-                        self.epoch.send_replace(Some(number));
+                        tracing::info!(epoch = epoch, holder = self.identity, "became the leader");
+                        self.epoch.send_replace(Some(epoch));
                     }
                 }
                 Ok(Ok(Step::Follows { is_alive })) => {
                     let is_deposed = self.epoch().is_some();
                     if is_deposed {
-                        tracing::warn!("another replica leads now");
+                        tracing::warn!("lost leadership to another replica");
                         self.epoch.send_replace(None);
                     }
                     if is_alive {
-                        last_heard = Instant::now();
-                        patience = SILENCE;
+                        last_contact = Instant::now();
+                        delay = TAKEOVER_DELAY;
                     } else if is_deposed {
-                        // Two that reach the API server and not each other would take turns: the
-                        // deposed one waits longer each time.
-                        patience = (patience * 2).min(LONGEST_SILENCE);
+                        // Two replicas that reach the API server but not each other would keep
+                        // deposing each other, so the deposed replica backs off.
+                        delay = (delay * 2).min(MAX_TAKEOVER_DELAY);
                     }
                 }
                 Ok(Err(error)) => self.pause_unless_confirmed(confirmed, &describe(&error)),
@@ -182,43 +187,45 @@ impl Leadership {
     }
 
     fn pause_unless_confirmed(&self, confirmed: Instant, error: &str) {
-        tracing::warn!(error, "lease not read");
-        if confirmed.elapsed() >= CONFIRMED && self.epoch().is_some() {
-            tracing::warn!("leadership is not confirmed; nothing is changed until it is");
+        tracing::warn!(error, "cannot read or update the Lease");
+        if confirmed.elapsed() >= CONFIRM_DEADLINE && self.epoch().is_some() {
+            tracing::warn!("cannot confirm leadership; pausing until the Lease is readable");
             self.epoch.send_replace(None);
         }
     }
 
-    async fn step(&self, patient_until: Instant, may_raise: bool) -> Result<Step, kube::Error> {
+    async fn step(&self, takeover_at: Instant, may_raise: bool) -> Result<Step, kube::Error> {
         let Some(lease) = self.leases.get_opt(&self.name).await? else {
-            return self.take(None).await;
+            return self.acquire(None).await;
         };
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.unwrap_or_default();
         if holder == self.identity {
-            // Members that have seen a higher epoch than ours would refuse us for ever.
-            if may_raise && self.seen.get() > number(&lease) {
-                return self.take(Some(lease)).await;
+            // Agents that have seen a higher epoch would reject this leader forever.
+            if may_raise && self.seen.get() > lease_epoch(&lease) {
+                return self.acquire(Some(lease)).await;
             }
-            return Ok(Step::Leads(number(&lease)));
+            return Ok(Step::Leads(lease_epoch(&lease)));
         }
         let address = annotation(&lease, ADDRESS).map(str::to_owned);
-        // Our own address under another identity: the holder was this pod's former process.
+        // The same address with another identity means that the holder was this pod's last process.
         let is_own_address = address.as_deref() == Some(&self.address);
         let is_alive = match (address, annotation(&lease, KEY)) {
-            (Some(address), Some(key)) if !is_own_address => leads(&address, &holder, key).await,
+            (Some(address), Some(key)) if !is_own_address => {
+                probe_leader(&address, &holder, key).await
+            }
             _ => false,
         };
-        if is_own_address || (!is_alive && Instant::now() > patient_until) || holder.is_empty() {
-            return self.take(Some(lease)).await;
+        if is_own_address || (!is_alive && Instant::now() > takeover_at) || holder.is_empty() {
+            return self.acquire(Some(lease)).await;
         }
         Ok(Step::Follows { is_alive })
     }
 
-    async fn take(&self, present: Option<Lease>) -> Result<Step, kube::Error> {
-        let epoch = next_epoch(present.as_ref(), self.seen.get());
-        let is_new = present.is_none();
-        let mut lease = present.unwrap_or_else(|| Lease {
+    async fn acquire(&self, current: Option<Lease>) -> Result<Step, kube::Error> {
+        let epoch = next_epoch(current.as_ref(), self.seen.get());
+        let is_new = current.is_none();
+        let mut lease = current.unwrap_or_else(|| Lease {
             metadata: ObjectMeta {
                 name: Some(self.name.clone()),
                 ..ObjectMeta::default()
@@ -245,8 +252,8 @@ impl Leadership {
             self.leases.replace(&self.name, &parameters, &lease).await
         };
         match written {
-            Ok(lease) => Ok(Step::Leads(number(&lease))),
-            // Another replica was quicker.
+            Ok(lease) => Ok(Step::Leads(lease_epoch(&lease))),
+            // Another replica acquired the Lease first.
             Err(kube::Error::Api(status)) if status.code == 409 => {
                 Ok(Step::Follows { is_alive: true })
             }
@@ -254,7 +261,7 @@ impl Leadership {
         }
     }
 
-    /// Gives leadership up, so that another replica need not wait for silence.
+    /// Releases the Lease, so that another replica can take over without the takeover delay.
     pub async fn release(&self) {
         self.epoch.send_replace(None);
         let Ok(Some(mut lease)) = self.leases.get_opt(&self.name).await else {
@@ -267,40 +274,40 @@ impl Leadership {
             let parameters = PostParams::default();
             let written = self.leases.replace(&self.name, &parameters, &lease);
             if let Err(error) = written.await {
-                tracing::warn!(error = describe(&error), "leadership not given up");
+                tracing::warn!(error = describe(&error), "cannot release the Lease");
             }
         }
     }
 }
 
-/// What a leader signs for who asks.
-fn claim(identity: &str, challenge: &str) -> String {
+/// Returns the text that a leader signs in response to a probe.
+fn signed_text(identity: &str, challenge: &str) -> String {
     format!("backlot: {identity} leads, asked with {challenge}")
 }
 
-/// Whether the process at `address` is the one that took the Lease, and still leads.
-async fn leads(address: &str, holder: &str, key: &str) -> bool {
+/// Whether the process at `address` acquired the Lease and is still the leader.
+async fn probe_leader(address: &str, holder: &str, key: &str) -> bool {
     let challenge = format!("{:032x}", rand::random::<u128>());
-    let ask = async {
+    let probe = async {
         let mut stream = TcpStream::connect(address).await?;
         let request = format!("GET /leader/{challenge} HTTP/1.0\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
+        let mut response = String::new();
         stream
-            .take(LONGEST_PROOF)
-            .read_to_string(&mut answer)
+            .take(MAX_PROBE_BYTES)
+            .read_to_string(&mut response)
             .await?;
-        std::io::Result::Ok(answer)
+        std::io::Result::Ok(response)
     };
-    let Ok(Ok(answer)) = timeout(PROOF, ask).await else {
+    let Ok(Ok(response)) = timeout(PROBE_TIMEOUT, probe).await else {
         return false;
     };
-    let signature = BASE64.decode(answer.lines().last().unwrap_or_default());
+    let signature = BASE64.decode(response.lines().last().unwrap_or_default());
     let (Ok(key), Ok(signature)) = (BASE64.decode(key), signature) else {
         return false;
     };
     UnparsedPublicKey::new(&ED25519, key)
-        .verify(claim(holder, &challenge).as_bytes(), &signature)
+        .verify(signed_text(holder, &challenge).as_bytes(), &signature)
         .is_ok()
 }
 
@@ -309,20 +316,21 @@ fn annotation<'a>(lease: &'a Lease, key: &str) -> Option<&'a str> {
     annotations.get(key).map(String::as_str)
 }
 
-fn number(lease: &Lease) -> u64 {
+fn lease_epoch(lease: &Lease) -> u64 {
     annotation(lease, EPOCH)
         .and_then(|epoch| epoch.parse().ok())
         .unwrap_or(0)
 }
 
-fn seconds() -> u64 {
+fn unix_seconds() -> u64 {
     u64::try_from(Timestamp::now().as_second()).unwrap_or(0)
 }
 
-/// The next epoch. It also follows the clock, so that a Lease that was lost, or restored from an
-/// old backup, does not lock the operator out of members that remember a higher one; between two
-/// takes it rises whatever the clock says.
-fn next_epoch(present: Option<&Lease>, seen: u64) -> u64 {
-    let highest = present.map_or(0, number).max(seen);
-    highest.saturating_add(1).max(seconds())
+/// Returns an epoch above both the Lease's epoch and `seen`, and no lower than the Unix time.
+///
+/// Following the clock ensures that a Lease that was lost or restored from an old backup does not
+/// lock the operator out of members that have stored a higher epoch.
+fn next_epoch(current: Option<&Lease>, seen: u64) -> u64 {
+    let highest = current.map_or(0, lease_epoch).max(seen);
+    highest.saturating_add(1).max(unix_seconds())
 }

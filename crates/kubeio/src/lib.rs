@@ -1,9 +1,22 @@
-//! What every controller needs around Kubernetes, whatever it decides.
+//! Kubernetes infrastructure that all controllers share (ADR 12).
 //!
-//! [`cache`] holds what watches push, and one unreadable [`item`] hides no other; [`queue`] says
-//! whose turn it is, [`controller`] reconciles it; [`deadline`] ends requests that hang,
-//! [`leadership`] says which replica may act, [`events`] tells people. Invariant: nothing here knows a
-//! Database, an image or an engine.
+//! - [`cache`] stores watched objects, and [`item`] isolates objects that cannot be decoded.
+//! - [`queue`] prioritizes keys, and [`controller`] reconciles them.
+//! - [`leadership`] elects the active replica.
+//! - [`deadline`] and [`proxy`] configure the client.
+//! - [`events`], [`writes`] and [`errors`] report to users.
+//!
+//! Invariant: this crate has no knowledge of Databases, images or engines.
+//!
+//! # Example
+//!
+//! ```
+//! use backlot_kubeio::writes::WriteOutcome;
+//!
+//! // A quota violation is reported to the user. A conflict is only retried.
+//! assert!(WriteOutcome::of_response(403, "exceeded quota".into()).is_rejected());
+//! assert!(!WriteOutcome::of_response(409, "conflict".into()).is_rejected());
+//! ```
 
 pub mod cache;
 pub mod controller;

@@ -11,11 +11,12 @@ use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
 
-/// Sets the proxy: the kubeconfig's `proxy_url` if there is one, else by `HTTPS_PROXY` and `NO_PROXY`.
+/// Sets the proxy: the kubeconfig's `proxy_url` if there is one, else by `HTTPS_PROXY` and
+/// `NO_PROXY`.
 #[must_use]
 pub fn configure(mut config: Config, proxy_url: Option<&str>) -> Config {
     config.proxy_url = match proxy_url.filter(|it| !it.is_empty()) {
-        // kube has already rejected a malformed one.
+        // kube has already rejected a malformed URL.
         Some(url) => url.parse().ok(),
         None => select(
             &config.cluster_url,
@@ -26,12 +27,12 @@ pub fn configure(mut config: Config, proxy_url: Option<&str>) -> Config {
     config
 }
 
-/// Restarts this process if `NO_PROXY` has empty entries, which kube rejects. Call it first in `main`.
+/// Restarts this process if `NO_PROXY` has empty entries, which kube rejects. Call it first in
+/// `main`.
 ///
 /// `NO_PROXY=$NO_PROXY,host` produces them, and safe Rust cannot change its own environment.
 ///
-/// # Errors
-/// The program could not be executed again.
+/// # Errors The program could not be executed again.
 pub fn normalize_environment() -> io::Result<()> {
     let original = variable("NO_PROXY");
     let entries: Vec<_> = original

@@ -1,9 +1,9 @@
-//! The work queue: every object is worked on by one worker at a time, soon after something touched
-//! it, and later again when its last reconcile asked for that. A failing one backs off by itself
-//! and delays nobody.
+//! A priority work queue. Each key is processed by one worker at a time, soon after it is enqueued
+//! and again when its last reconcile requested. A failing key backs off without delaying others.
 //!
-//! Of several whose time has come the one with the highest [`Rank`] goes first; a rank is a head
-//! start in time, so that nobody waits for ever. A crowd of one rank never takes all workers.
+//! Among the keys that are due, a higher priority goes first. Priority is implemented as a head
+//! start in time, so no key starves. Concurrency limits keep a backlog of non-urgent keys from
+//! occupying all workers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,33 +14,34 @@ use tokio::time::Instant;
 
 use crate::cache::Key;
 
-/// Shortest time between two reconciles of one object, so that a burst of events makes one.
+/// Minimum time between two reconciles of one object, which coalesces a burst of events.
 const COALESCE: Duration = Duration::from_millis(50);
-/// How much longer news is collected for each key that is worked on or waits for a worker, up to [`PACE`]:
-/// a crowd moves on in fewer and larger steps. Not so for who is waited for.
-const CROWDED: Duration = Duration::from_millis(10);
-/// Time between two reconciles that somebody who may chatter can cause.
-const PACE: Duration = Duration::from_secs(1);
-/// Reconciles that such a one can cause before [`PACE`] holds.
+/// Coalescing time for each key that is running or waiting for a worker, up to [`RATE_INTERVAL`]. A
+/// backlog thus needs fewer reconciles. The two highest priorities are exempt.
+const COALESCE_PER_KEY: Duration = Duration::from_millis(10);
+/// Interval between the reconciles that a rate-limited source can trigger.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of reconciles that a rate-limited source can trigger before [`RATE_INTERVAL`] applies.
 const BURST: u32 = 10;
-/// How far apart patient keys of one namespace stand in line: whoever brings thousands lets others pass.
-const TURN: Duration = Duration::from_millis(250);
+/// Spacing between the lowest-priority keys of one namespace, so that a namespace with thousands of
+/// keys does not block other namespaces.
+const NAMESPACE_SPACING: Duration = Duration::from_millis(250);
 
-/// Who goes first when more wait than there are workers.
+/// Determines the order of keys when more are due than there are workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// A person waits for it.
+    /// A user is waiting for the result.
     Urgent,
-    /// It serves somebody.
+    /// The object is serving clients.
     Serving,
-    /// It is at work, or nearly finished.
+    /// Work on the object is in progress or nearly finished.
     Usual,
-    /// It has only begun: there is nothing yet that could suffer.
+    /// The object is new, so a delay affects no clients.
     Patient,
 }
 
 impl Rank {
-    /// How much later than an urgent one that came at the same time it goes.
+    /// Returns how far a key sorts behind an urgent key that became due at the same time.
     fn delay(self) -> Duration {
         match self {
             Self::Urgent => Duration::ZERO,
@@ -50,9 +51,9 @@ impl Rank {
         }
     }
 
-    /// Most keys of this rank that are worked on at once. What a crowd does keeps the processor and the
-    /// API server from who is waited for, and a few at a time are done just as soon.
-    fn most_at_once(self) -> usize {
+    /// Returns the concurrency limit for this priority. A backlog takes CPU and API server capacity
+    /// from urgent work, and finishes no sooner with more workers.
+    fn max_concurrent(self) -> usize {
         match self {
             Self::Urgent => usize::MAX,
             Self::Serving => 48,
@@ -62,174 +63,184 @@ impl Rank {
     }
 }
 
-type Ranking = Box<dyn Fn(&Key) -> Rank + Send + Sync>;
+type PriorityFn = Box<dyn Fn(&Key) -> Rank + Send + Sync>;
 
-/// Keys that wait.
+/// A priority queue of keys to reconcile.
 pub struct Queue {
     state: Mutex<State>,
-    news: Notify,
-    ranking: Ranking,
+    wakeup: Notify,
+    priority_of: PriorityFn,
 }
 
-/// Where a key is: at a time in one of the orders.
+/// The set that contains a queued key, and the time by which the key is sorted there.
 #[derive(Clone, Copy)]
-enum Place {
-    /// Waits for its time.
+enum Position {
+    /// The key is not due yet.
     Waiting(Instant),
-    /// Its time has come; ordered by age and the head start of its rank.
+    /// The key is due. It is sorted by its due time plus the delay of its priority.
     Ready(Rank, Instant),
 }
 
-impl Place {
-    /// The place of a key whose time came at `at`.
-    fn ready(rank: Rank, at: Instant) -> Self {
-        Self::Ready(rank, at + rank.delay())
+impl Position {
+    /// Returns the position of a key that became due at `at`.
+    fn ready(priority: Rank, at: Instant) -> Self {
+        Self::Ready(priority, at + priority.delay())
     }
 }
 
 #[derive(Default)]
 struct State {
-    places: HashMap<Key, Place>,
+    positions: HashMap<Key, Position>,
     waiting: BTreeSet<(Instant, Key)>,
     ready: BTreeMap<Rank, BTreeSet<(Instant, Key)>>,
     working: HashMap<Key, Rank>,
-    /// Touched while worked on, and when it is to come again.
-    again: HashMap<Key, Instant>,
+    /// Keys that were enqueued while being processed, with their next due time.
+    requeue: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
-    /// The time that a key's chatter has used up.
-    chatter: HashMap<Key, Instant>,
-    /// Where the next patient key of a namespace stands in line.
+    /// The time up to which each key has used its rate limit.
+    rate_limits: HashMap<Key, Instant>,
+    /// The sort time for the next lowest-priority key of each namespace.
     turns: HashMap<String, Instant>,
 }
 
 impl State {
-    fn put(&mut self, key: &Key, place: Place) {
-        match self.places.insert(key.clone(), place) {
-            Some(Place::Waiting(at)) => drop(self.waiting.take(&(at, key.clone()))),
-            Some(Place::Ready(rank, at)) => {
-                if let Some(ready) = self.ready.get_mut(&rank) {
+    fn put(&mut self, key: &Key, position: Position) {
+        match self.positions.insert(key.clone(), position) {
+            Some(Position::Waiting(at)) => drop(self.waiting.take(&(at, key.clone()))),
+            Some(Position::Ready(priority, at)) => {
+                if let Some(ready) = self.ready.get_mut(&priority) {
                     ready.remove(&(at, key.clone()));
                 }
             }
             None => {}
         }
-        match place {
-            Place::Waiting(at) => self.waiting.insert((at, key.clone())),
-            Place::Ready(rank, at) => {
-                let ready = self.ready.entry(rank).or_default();
+        match position {
+            Position::Waiting(at) => self.waiting.insert((at, key.clone())),
+            Position::Ready(priority, at) => {
+                let ready = self.ready.entry(priority).or_default();
                 ready.insert((at, key.clone()))
             }
         };
     }
 
-    /// Puts a key whose time came at `at` in line.
-    fn line_up(&mut self, key: &Key, rank: Rank, at: Instant) {
+    /// Moves a key that became due at `at` to the ready set.
+    fn mark_ready(&mut self, key: &Key, priority: Rank, at: Instant) {
         let mut at = at;
-        if rank == Rank::Patient {
+        if priority == Rank::Patient {
             self.turns.retain(|_, turn| *turn > at);
             let turn = self.turns.entry(key.namespace.clone()).or_insert(at);
             at = *turn;
-            *turn += TURN;
+            *turn += NAMESPACE_SPACING;
         }
-        self.put(key, Place::ready(rank, at));
+        self.put(key, Position::ready(priority, at));
     }
 
-    /// Takes the key whose turn it is, if a worker may begin with one of its rank.
-    fn begin(&mut self) -> Option<Key> {
-        let at_work = |rank: Rank| self.working.values().filter(|it| **it == rank).count();
+    /// Takes the first ready key whose priority is below its concurrency limit.
+    fn pop_ready(&mut self) -> Option<Key> {
+        let running = |priority: Rank| self.working.values().filter(|it| **it == priority).count();
         let ready = self.ready.iter();
-        let free = ready.filter(|(rank, _)| at_work(**rank) < rank.most_at_once());
-        let firsts = free.filter_map(|(rank, ready)| Some((ready.first()?, *rank)));
-        let ((at, key), rank) = firsts.min()?;
+        let free = ready.filter(|(priority, _)| running(**priority) < priority.max_concurrent());
+        let firsts = free.filter_map(|(priority, ready)| Some((ready.first()?, *priority)));
+        let ((at, key), priority) = firsts.min()?;
         let (at, key) = (*at, key.clone());
-        self.ready.get_mut(&rank)?.remove(&(at, key.clone()));
-        self.places.remove(&key);
-        self.working.insert(key.clone(), rank);
+        self.ready.get_mut(&priority)?.remove(&(at, key.clone()));
+        self.positions.remove(&key);
+        self.working.insert(key.clone(), priority);
         Some(key)
     }
 
-    /// Time for which news of a key of this rank is collected.
-    fn coalesce(&self, rank: Rank) -> Duration {
-        if rank <= Rank::Serving {
+    /// Returns how long events are coalesced for a key of this priority.
+    fn coalesce(&self, priority: Rank) -> Duration {
+        if priority <= Rank::Serving {
             return COALESCE;
         }
-        let ready = self.ready.iter().filter(|(rank, _)| **rank > Rank::Serving);
+        let ready = self
+            .ready
+            .iter()
+            .filter(|(priority, _)| **priority > Rank::Serving);
         let ready: usize = ready.map(|(_, keys)| keys.len()).sum();
-        let working = self.working.values().filter(|rank| **rank > Rank::Serving);
-        let crowd = u32::try_from(ready + working.count()).unwrap_or(u32::MAX);
-        CROWDED.saturating_mul(crowd).clamp(COALESCE, PACE)
+        let working = self
+            .working
+            .values()
+            .filter(|priority| **priority > Rank::Serving);
+        let backlog = u32::try_from(ready + working.count()).unwrap_or(u32::MAX);
+        COALESCE_PER_KEY
+            .saturating_mul(backlog)
+            .clamp(COALESCE, RATE_INTERVAL)
     }
 
-    /// When the key is worked on next, as far as it is known.
+    /// Returns when the key is next due, if it is scheduled.
     fn next_time(&self, key: &Key) -> Option<Instant> {
-        match self.places.get(key) {
-            Some(Place::Waiting(at)) => Some(*at),
-            Some(Place::Ready(..)) => Some(Instant::now()),
-            None => self.again.get(key).copied(),
+        match self.positions.get(key) {
+            Some(Position::Waiting(at)) => Some(*at),
+            Some(Position::Ready(..)) => Some(Instant::now()),
+            None => self.requeue.get(key).copied(),
         }
     }
 
-    /// Has the key worked on at `at`, or earlier if that is so already.
+    /// Schedules the key for `at`, unless it is already due earlier.
     fn schedule(&mut self, key: &Key, at: Instant) {
-        if self.next_time(key).is_some_and(|present| present <= at) {
+        if self.next_time(key).is_some_and(|current| current <= at) {
             return;
         }
         if self.working.contains_key(key) {
-            self.again.insert(key.clone(), at);
+            self.requeue.insert(key.clone(), at);
         } else {
-            self.put(key, Place::Waiting(at));
+            self.put(key, Position::Waiting(at));
         }
     }
 }
 
 impl Queue {
-    /// An empty queue; `ranking` is asked whenever a key's time has come or it is touched.
-    pub fn new(ranking: impl Fn(&Key) -> Rank + Send + Sync + 'static) -> Self {
+    /// Creates an empty queue. `priority_of` is called whenever a key is enqueued or becomes due.
+    pub fn new(priority_of: impl Fn(&Key) -> Rank + Send + Sync + 'static) -> Self {
         Self {
             state: Mutex::default(),
-            news: Notify::new(),
-            ranking: Box::new(ranking),
+            wakeup: Notify::new(),
+            priority_of: Box::new(priority_of),
         }
     }
 
-    /// Something touched `key`: it is worked on soon.
+    /// Enqueues `key`, which becomes due after a short coalescing delay.
     pub fn touch(&self, key: &Key) {
         let now = Instant::now();
         let mut state = self.lock();
-        if let Some(Place::Ready(present, _)) = state.places.get(key).copied() {
-            // It may have become urgent meanwhile.
-            let rank = (self.ranking)(key);
-            if rank < present {
-                state.line_up(key, rank, now);
+        if let Some(Position::Ready(current, _)) = state.positions.get(key).copied() {
+            // The key's priority may have risen since it became due.
+            let priority = (self.priority_of)(key);
+            if priority < current {
+                state.mark_ready(key, priority, now);
                 drop(state);
-                self.news.notify_one();
+                self.wakeup.notify_one();
             }
             return;
         }
-        let at = now + state.coalesce((self.ranking)(key));
+        let at = now + state.coalesce((self.priority_of)(key));
         state.schedule(key, at);
         drop(state);
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Somebody who may chatter touched `key`: after a burst of [`BURST`] it causes one reconcile in
-    /// each [`PACE`], however much it says.
+    /// Enqueues `key` for a source that may send many events. After a burst of ten, the source
+    /// triggers at most one reconcile per second.
     pub fn touch_paced(&self, key: &Key) {
         let now = Instant::now();
         let mut state = self.lock();
-        let used = state.chatter.get(key).copied().unwrap_or(now).max(now);
-        let ahead = used.duration_since(now).saturating_sub(PACE * (BURST - 1));
-        let at = now + ahead.max(state.coalesce((self.ranking)(key)));
-        if state.next_time(key).is_some_and(|present| present <= at) {
+        let used = state.rate_limits.get(key).copied().unwrap_or(now).max(now);
+        let ahead = used
+            .duration_since(now)
+            .saturating_sub(RATE_INTERVAL * (BURST - 1));
+        let at = now + ahead.max(state.coalesce((self.priority_of)(key)));
+        if state.next_time(key).is_some_and(|current| current <= at) {
             return;
         }
-        state.chatter.insert(key.clone(), used + PACE);
+        state.rate_limits.insert(key.clone(), used + RATE_INTERVAL);
         state.schedule(key, at);
         drop(state);
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Waits for the next key whose turn it is and marks it as worked on.
+    /// Waits for the next due key and marks it as being processed.
     pub async fn next(&self) -> Key {
         loop {
             let wait = {
@@ -238,12 +249,12 @@ impl Queue {
                 while let Some((at, key)) = state.waiting.first().cloned()
                     && at <= now
                 {
-                    let rank = (self.ranking)(&key);
-                    state.line_up(&key, rank, at);
+                    let priority = (self.priority_of)(&key);
+                    state.mark_ready(&key, priority, at);
                 }
-                if let Some(key) = state.begin() {
-                    if !state.places.is_empty() {
-                        self.news.notify_one();
+                if let Some(key) = state.pop_ready() {
+                    if !state.positions.is_empty() {
+                        self.wakeup.notify_one();
                     }
                     return key;
                 }
@@ -252,35 +263,36 @@ impl Queue {
             };
             tokio::select! {
                 () = tokio::time::sleep_until(wait) => {}
-                () = self.news.notified() => {}
+                () = self.wakeup.notified() => {}
             }
         }
     }
 
-    /// The reconcile of `key` ended; it asks to be called again after `again`, or failed.
-    pub fn done(&self, key: &Key, again: Result<Option<Duration>, ()>) {
+    /// Ends the processing of `key`. `requeue` holds the delay until the next reconcile, if any.
+    /// `Err` retries the key with exponential backoff.
+    pub fn done(&self, key: &Key, requeue: Result<Option<Duration>, ()>) {
         let now = Instant::now();
         let mut state = self.lock();
         state.working.remove(key);
-        let again = if let Ok(again) = again {
+        let requeue = if let Ok(requeue) = requeue {
             state.failures.remove(key);
-            again
+            requeue
         } else {
             let failures = state.failures.entry(key.clone()).or_insert(0);
             *failures = (*failures + 1).min(7);
             Some(Duration::from_millis(500 << *failures))
         };
-        if state.chatter.get(key).is_some_and(|used| *used <= now) {
-            state.chatter.remove(key);
+        if state.rate_limits.get(key).is_some_and(|used| *used <= now) {
+            state.rate_limits.remove(key);
         }
-        if let Some(at) = state.again.remove(key) {
+        if let Some(at) = state.requeue.remove(key) {
             state.schedule(key, at.max(now + COALESCE));
         }
-        if let Some(again) = again {
-            state.schedule(key, now + again);
+        if let Some(requeue) = requeue {
+            state.schedule(key, now + requeue);
         }
         drop(state);
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -299,7 +311,7 @@ mod tests {
         }
     }
 
-    /// Names tell the rank.
+    /// Returns a queue that derives a key's priority from its name.
     fn queue() -> Queue {
         Queue::new(|key| match key.name.as_str() {
             "edited" => Rank::Urgent,
@@ -309,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_key_touched_while_it_is_worked_on_comes_again() {
+    async fn a_key_enqueued_during_processing_is_requeued() {
         let queue = queue();
         queue.touch(&key("a"));
         queue.touch(&key("a"));
@@ -322,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failing_key_backs_off_and_delays_nobody() {
+    async fn a_failing_key_backs_off_without_delaying_others() {
         let queue = queue();
         queue.touch(&key("bad"));
         assert_eq!(queue.next().await, key("bad"));
@@ -335,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_edit_passes_a_crowd_and_a_new_one_still_gets_its_turn() {
+    async fn urgent_keys_go_first_but_low_priority_keys_do_not_starve() {
         let queue = queue();
         queue.touch(&key("new"));
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -349,30 +361,38 @@ mod tests {
         tokio::time::advance(Duration::from_mins(2)).await;
         queue.touch(&key("edited"));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(queue.next().await, key("b"), "it waited for longer");
-        assert_eq!(queue.next().await, key("new"), "it waited for longer");
+        assert_eq!(
+            queue.next().await,
+            key("older keys go first"),
+            "it waited for longer"
+        );
+        assert_eq!(
+            queue.next().await,
+            key("older keys go first"),
+            "it waited for longer"
+        );
         assert_eq!(queue.next().await, key("edited"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_crowd_leaves_workers_to_others() {
+    async fn a_backlog_does_not_occupy_all_workers() {
         let queue = queue();
         (0..100).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
         let next = async || tokio::time::timeout(Duration::from_secs(1), queue.next()).await;
-        let mut crowd = vec![];
+        let mut backlog = vec![];
         while let Ok(key) = next().await {
-            crowd.push(key);
+            backlog.push(key);
         }
-        assert_eq!(crowd.len(), Rank::Patient.most_at_once());
+        assert_eq!(backlog.len(), Rank::Patient.max_concurrent());
         queue.touch(&key("edited"));
         assert_eq!(next().await.ok(), Some(key("edited")));
         assert!(next().await.is_err());
-        queue.done(&crowd[0], Ok(None));
-        assert!(next().await.is_ok(), "the next of the crowd");
+        queue.done(&backlog[0], Ok(None));
+        assert!(next().await.is_ok(), "a finished key must free a worker");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_brings_a_crowd_lets_others_pass() {
+    async fn a_backlog_in_one_namespace_does_not_block_others() {
         let queue = queue();
         (0..100).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -393,11 +413,11 @@ mod tests {
             }
             before += 1;
         }
-        assert!(before <= 10, "{before} of 99 went before it");
+        assert!(before <= 10, "{before} of 99 keys went first");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn news_of_a_crowd_is_collected_for_longer() {
+    async fn a_backlog_lengthens_the_coalescing_delay() {
         let queue = queue();
         let first = async |name: &str| {
             let start = Instant::now();
@@ -407,13 +427,13 @@ mod tests {
         };
         assert!(first("a").await <= 55);
         (0..50).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(RATE_INTERVAL).await;
         assert!(first("edited").await <= 55);
         assert!((400..=600).contains(&first("b").await));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_chatters_causes_one_reconcile_a_second_after_a_burst() {
+    async fn the_rate_limit_allows_one_reconcile_per_second_after_a_burst() {
         let queue = queue();
         let mut reconciles = 0;
         for _ in 0..60_000 / 20 {
@@ -421,7 +441,7 @@ mod tests {
             let next = tokio::time::timeout(Duration::from_millis(20), queue.next());
             if let Ok(key) = next.await {
                 reconciles += 1;
-                // It chatters while it is worked on, too.
+                // Events also arrive while the key is being processed.
                 queue.touch_paced(&key);
                 queue.done(&key, Ok(Some(Duration::from_mins(10))));
             }
@@ -433,6 +453,10 @@ mod tests {
         );
         queue.touch(&key("a"));
         let next = tokio::time::timeout(COALESCE * 2, queue.next());
-        assert_eq!(next.await.ok(), Some(key("a")), "others are not paced");
+        assert_eq!(
+            next.await.ok(),
+            Some(key("not rate-limited")),
+            "others are not paced"
+        );
     }
 }

@@ -76,7 +76,11 @@ impl WriteOutcome {
     }
 }
 
-/// Replaces the status of a namespaced or cluster-scoped object, guarded by its resourceVersion.
+/// Replaces the status of a namespaced or cluster-scoped object, guarded by its `resourceVersion`.
+///
+/// # Errors
+///
+/// Fails if the request cannot be built or does not succeed, for example because of a conflict.
 pub async fn replace_status<K>(client: &Client, object: &K) -> kube::Result<K>
 where
     K: Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -90,8 +94,12 @@ where
 
 /// Reports an outcome in the status and the events of the object that the writes were made for.
 ///
-/// `revise` receives the message of the rejection, if any, and returns the object if its status must
-/// change. The event is published even if the status cannot be written.
+/// `revise` receives the message of the rejection, if any, and returns the object if its status
+/// must change. The event is published even if the status cannot be written.
+///
+/// # Errors
+///
+/// Fails if the status cannot be written.
 pub async fn report<K>(
     client: &Client,
     events: &Events,

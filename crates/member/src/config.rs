@@ -1,8 +1,8 @@
-//! Which settings a running engine must be told, and which wait for its next start; pure.
+//! Decides which settings to send to a running engine and which need a restart (SPEC.md §8).
 //!
-//! Three maps: *wanted* (the view), *told* (what the engine was last started or reconfigured with),
-//! *applied* (what is in force). A key waits for a restart exactly as long as applied and wanted
-//! differ.
+//! There are three sets of values: *desired* (from the view), *sent* (passed to the engine at its
+//! last start or reconfiguration) and *applied* (in effect). A key is pending a restart exactly as
+//! long as its applied and desired values differ.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 /// Settings by key.
 pub type Values = BTreeMap<String, String>;
 
-/// The settings that the view wants of a member. Those that the image does not know are left out:
-/// while versions change, the view also speaks to members with another image.
+/// Returns a member's desired settings. Keys that the image does not declare are omitted, because
+/// during an upgrade the same view goes to members with different images.
 pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
     let component = view.member(member).map(|member| &member.component);
     let component = component.and_then(|component| view.components.get(component));
@@ -29,28 +29,31 @@ pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
         .collect()
 }
 
-/// What the view says of TLS, if the image has any: amid an update it speaks to older ones, too. An engine that runs, and was
-/// `started` in some stage, is told no stage that it needs a restart for.
+/// Returns the view's TLS configuration if the image supports TLS. During an upgrade, an older
+/// image may not. For a running engine that was `started` in some stage, the result is limited to
+/// the stages that the engine can reach without a restart (SPEC.md §5.7).
 pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> Option<TlsView> {
-    let (offer, mut tls) = (manifest.tls.as_ref()?, view.tls.clone()?);
-    tls.stage = started.map_or(tls.stage, |started| offer.within_reach(started, tls.stage));
+    let (support, mut tls) = (manifest.tls.as_ref()?, view.tls.clone()?);
+    tls.stage = started.map_or(tls.stage, |started| {
+        support.within_reach(started, tls.stage)
+    });
     Some(tls)
 }
 
-/// What a member's engine listens by from its start on.
+/// The listener configuration with which an engine was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listeners {
-    /// The stage of TLS.
+    /// The TLS stage.
     pub stage: Stage,
-    /// What it tells clients outside.
+    /// The address that the engine advertises to external clients.
     pub advertised: Option<String>,
-    /// Names of the contents of `tls.readAtStart`; none without TLS.
+    /// Identifies the content of each file in `tls.readAtStart`. Empty without TLS.
     #[serde(default)]
     pub files: Vec<String>,
 }
 
 impl Listeners {
-    /// Those of an engine that starts now.
+    /// Returns the listener configuration for an engine that starts now.
     pub fn of(view: &ClusterView, member: &str, manifest: &Manifest) -> Self {
         let advertised = manifest
             .advertised_port()
@@ -65,17 +68,18 @@ impl Listeners {
         }
     }
 
-    /// What an engine with these is to confirm at these Unix seconds: no files that it cannot have read.
+    /// Returns the TLS state that the engine should confirm at `now` (Unix seconds). Files that the
+    /// engine cannot have read are excluded.
     pub fn tls(&self, view: &ClusterView, manifest: &Manifest, now: i64) -> Option<AppliedTls> {
-        let (offer, tls) = (
+        let (support, tls) = (
             manifest.tls.as_ref()?,
             tls(view, manifest, Some(self.stage))?,
         );
         let mut applied = tls.at(now);
         if self.lacks(&read_at_start(&tls, manifest)) {
             (applied.digest, applied.certificate) = (String::new(), None);
-        } else if tls.has_expired(now) && offer.read_at_start.contains(&File::Server) {
-            // It serves the one that has ended or its stand-in, by when it started.
+        } else if tls.has_expired(now) && support.read_at_start.contains(&File::Server) {
+            // Depending on its start time, the engine serves the expired certificate or a fallback.
             applied.certificate = None;
         }
         Some(applied)
@@ -85,61 +89,67 @@ impl Listeners {
         !files.is_empty() && self.files != files
     }
 
-    /// The fields of the spec for which an engine with these must restart. An address that is no longer needed harms nobody.
-    pub fn pending_restart(&self, wanted: &Self, manifest: &Manifest) -> Vec<String> {
+    /// Returns the spec fields whose change requires an engine restart. An advertised address that
+    /// is no longer needed is harmless and requires none.
+    pub fn pending_restart(&self, desired: &Self, manifest: &Manifest) -> Vec<String> {
         let tls = manifest
             .tls
             .as_ref()
-            .is_some_and(|it| it.restarts_between(self.stage, wanted.stage) > 0)
-            || self.lacks(&wanted.files);
-        let exposure = wanted.advertised.is_some() && wanted.advertised != self.advertised;
+            .is_some_and(|it| it.restarts_between(self.stage, desired.stage) > 0)
+            || self.lacks(&desired.files);
+        let exposure = desired.advertised.is_some() && desired.advertised != self.advertised;
         let fields = [tls.then_some("tls"), exposure.then_some("exposure")];
         fields.into_iter().flatten().map(str::to_owned).collect()
     }
 }
 
 fn read_at_start(tls: &TlsView, manifest: &Manifest) -> Vec<String> {
-    let offer = manifest.tls.iter().filter(|_| tls.stage != Stage::Disabled);
-    let files = offer.flat_map(|it| &it.read_at_start);
+    let support = manifest.tls.iter().filter(|_| tls.stage != Stage::Disabled);
+    let files = support.flat_map(|it| &it.read_at_start);
     files.map(|it| tls.content(*it).to_owned()).collect()
 }
 
-/// Keys whose wanted value the engine was not told although it takes them up while it runs.
-pub fn untold(told: &Values, wanted: &Values, settings: &BTreeMap<String, Setting>) -> Vec<String> {
-    changed(told, wanted)
+/// Returns the keys that can change without a restart and whose desired value has not been sent.
+pub fn untold(
+    sent: &Values,
+    desired: &Values,
+    settings: &BTreeMap<String, Setting>,
+) -> Vec<String> {
+    changed(sent, desired)
         .filter(|key| is_live(key, settings))
         .cloned()
         .collect()
 }
 
-/// What is in force, and what waits for a restart, after the engine was told the wanted settings
-/// (`Some`: the keys that it said wait for a restart) or when there was nothing to tell it
-/// (`None`).
+/// Returns the settings now in effect and the keys that are pending a restart.
+///
+/// If the desired settings were sent, `waiting` lists the keys for which the engine reported that
+/// it needs a restart. It is `None` if nothing was sent.
 pub fn settle(
     applied: &Values,
-    wanted: &Values,
+    desired: &Values,
     settings: &BTreeMap<String, Setting>,
     waiting: Option<&[String]>,
 ) -> (Values, Vec<String>) {
-    let mut now = applied.clone();
+    let mut effective = applied.clone();
     if let Some(waiting) = waiting {
         for key in
-            changed(applied, wanted).filter(|key| is_live(key, settings) && !waiting.contains(key))
+            changed(applied, desired).filter(|key| is_live(key, settings) && !waiting.contains(key))
         {
-            match wanted.get(key) {
-                Some(value) => drop(now.insert(key.clone(), value.clone())),
-                None => drop(now.remove(key)),
+            match desired.get(key) {
+                Some(value) => drop(effective.insert(key.clone(), value.clone())),
+                None => drop(effective.remove(key)),
             }
         }
     }
-    // What the engine was started with waits for nothing, whatever it says: it would be restarted
-    // for it for ever.
-    let mut pending: Vec<String> = changed(&now, wanted).cloned().collect();
+    // A value that is already in effect is never pending, whatever the engine reports. Otherwise
+    // the engine would be restarted forever.
+    let mut pending: Vec<String> = changed(&effective, desired).cloned().collect();
     pending.sort();
-    (now, pending)
+    (effective, pending)
 }
 
-/// What an engine is told of its members, those of other components too.
+/// Returns a key that changes whenever the member list sent to the engine does, in any component.
 pub fn members_key(view: &ClusterView) -> String {
     let mut key = String::new();
     for other in &view.members {
@@ -152,7 +162,7 @@ pub fn members_key(view: &ClusterView) -> String {
     key
 }
 
-/// Keys that are not the same in both.
+/// Returns the keys that were added, removed or changed.
 pub fn changed<'a>(before: &'a Values, after: &'a Values) -> impl Iterator<Item = &'a String> {
     let removed = before.keys().filter(|key| !after.contains_key(*key));
     after
@@ -203,31 +213,31 @@ mod tests {
     }
 
     #[test]
-    fn only_live_keys_are_told() {
-        let told = map("live=1 cold=1 warm=1");
+    fn only_live_keys_are_sent() {
+        let sent = map("live=1 cold=1 warm=1");
         assert_eq!(
-            untold(&told, &map("live=2 cold=2 unknown=1"), &settings()),
+            untold(&sent, &map("live=2 cold=2 unknown=1"), &settings()),
             ["live", "warm"]
         );
-        assert!(untold(&told, &map("live=1 cold=2 warm=1"), &settings()).is_empty());
+        assert!(untold(&sent, &map("live=1 cold=2 warm=1"), &settings()).is_empty());
     }
 
     #[test]
-    fn a_key_waits_as_long_as_it_differs_from_what_is_in_force() {
+    fn a_key_is_pending_while_it_differs_from_the_applied_value() {
         let applied = map("live=1 cold=1");
         let cases = [
-            ("told all", "live=2 cold=1", Some(""), "live=2 cold=1", ""),
+            ("all sent", "live=2 cold=1", Some(""), "live=2 cold=1", ""),
             ("a cold key", "live=1 cold=2", None, "live=1 cold=1", "cold"),
             ("both", "live=2 cold=2", Some(""), "live=2 cold=1", "cold"),
             (
-                "the engine says that a live key waits",
+                "the engine reports that a live key needs a restart",
                 "live=2 cold=1",
                 Some("live"),
                 "live=1 cold=1",
                 "live",
             ),
             (
-                "the engine says that what it has waits",
+                "the engine reports that an applied value needs a restart",
                 "live=1 cold=1",
                 Some("cold"),
                 "live=1 cold=1",
@@ -243,12 +253,12 @@ mod tests {
                 "unknown",
             ),
         ];
-        for (name, wanted, waiting, now, pending) in cases {
+        for (name, desired, waiting, effective, pending) in cases {
             let waiting: Option<Vec<String>> =
                 waiting.map(|keys| keys.split_whitespace().map(str::to_owned).collect());
-            let found = settle(&applied, &map(wanted), &settings(), waiting.as_deref());
+            let found = settle(&applied, &map(desired), &settings(), waiting.as_deref());
             let pending: Vec<String> = pending.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(found, (map(now), pending), "{name}");
+            assert_eq!(found, (map(effective), pending), "{name}");
         }
     }
 }

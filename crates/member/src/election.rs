@@ -1,8 +1,10 @@
-//! `elections: agent` where the members elect: who they are to each other, and how to bring an engine
-//! to where an order of the election wants it, from wherever it is.
+//! Connects the election to the engine in groups whose agents elect the leader (`elections: agent`,
+//! SPEC.md §5.4). Derives the voters from the cluster view, and selects the verbs that move the
+//! engine from any state to the ordered role.
 //!
-//! Invariants: an engine that may take writes stops doing so before anything else; what gives an engine
-//! more is noted before it is told, what takes away is noted after it is done.
+//! Invariants: an engine that may be writable is demoted before any other role change. A change
+//! that grants a role is recorded before the verb is called. A change that revokes a role is
+//! recorded after the verb has succeeded.
 
 use backlot_election::{Durability, MemberId, Order, View};
 use backlot_standard::link::LinkRole;
@@ -12,7 +14,7 @@ use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, GroupView};
 use serde::{Deserialize, Serialize};
 
-/// The member as the election knows it; `None` until its volume is known.
+/// Returns a member's election identity, or `None` until its volume incarnation is known.
 pub fn id(ordinal: u32, incarnation: &str) -> Option<MemberId> {
     Some(MemberId {
         ordinal: u16::try_from(ordinal).ok()?,
@@ -20,24 +22,24 @@ pub fn id(ordinal: u32, incarnation: &str) -> Option<MemberId> {
     })
 }
 
-/// The members of a group whose volumes are known and whose data may count.
+/// Returns the members of a group that have a known volume and are neither removed nor dead.
 pub fn members<'a>(
     view: &'a ClusterView,
     group: &'a GroupView,
 ) -> impl Iterator<Item = (MemberId, &'a Member)> {
-    let is_of = |member: &&Member| {
+    let is_in_group = |member: &&Member| {
         (&member.component, member.shard) == (&group.component, group.shard)
             && !matches!(member.state, MemberState::Left | MemberState::Dead)
     };
     let known = |member: &'a Member| Some((id(member.ordinal, &member.incarnation)?, member));
-    view.members.iter().filter(is_of).filter_map(known)
+    view.members.iter().filter(is_in_group).filter_map(known)
 }
 
-/// What the operator wants of a group's elections.
+/// Returns the election configuration that the operator requests for a group.
 pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
     let ids = |votes: bool| {
-        let of = members(view, group).filter(move |(_, member)| member.vote == votes);
-        of.map(|(id, _)| id)
+        let matching = members(view, group).filter(move |(_, member)| member.vote == votes);
+        matching.map(|(id, _)| id)
     };
     View {
         generation: view.generation,
@@ -52,20 +54,20 @@ pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
     }
 }
 
-/// How an elected member leads, by its cluster's link.
+/// The mode of an elected leader, which depends on its cluster's role in a link (SPEC.md §5.12).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lead {
-    /// It takes writes.
+    /// The leader accepts writes.
     #[default]
     Writing,
-    /// It passes on what the peer writes.
+    /// The leader replicates from the link's peer and relays the data to its followers.
     Mirroring,
-    /// Its data stands still.
+    /// The leader neither accepts writes nor replicates.
     Fenced,
 }
 
 impl Lead {
-    /// In a cluster with this role.
+    /// Returns the mode for a cluster with this link role.
     pub fn of(role: Option<LinkRole>) -> Self {
         match role {
             None | Some(LinkRole::Writer | LinkRole::Guest | LinkRole::Unlinked) => Self::Writing,
@@ -75,111 +77,112 @@ impl Lead {
     }
 }
 
-/// Everything that the next act depends on.
+/// The inputs that determine the next action.
 #[derive(Clone, Copy, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not states"
 )]
 pub struct Facts<'a> {
-    /// What the engine must become.
+    /// The desired role of the engine.
     pub order: &'a Order,
-    /// The order that the present run of the engine may be under.
+    /// The order that may be in effect for the current engine process.
     pub under: &'a Order,
-    /// How it is to lead, if it does.
+    /// The desired mode if the engine is the leader.
     pub lead: Lead,
-    /// How it may lead under that order.
+    /// The leader mode that may be in effect.
     pub led: Lead,
-    /// Whether it has become what that order says.
+    /// Whether the order that may be in effect is known to be fully applied.
     pub is_done: bool,
-    /// Whether there is a process of the engine, or one was asked for.
+    /// Whether an engine process exists or has been requested.
     pub alive: bool,
-    /// Whether it runs and everything that follows a start is done.
+    /// Whether the engine is running and all post-start steps are complete.
     pub running: bool,
-    /// Whether the engine said that it takes writes; `None`: it did not say.
+    /// Whether the engine reported that it accepts writes. `None` if unknown.
     pub writable: Option<bool>,
     /// Whether the image can stop writes without stopping the engine.
     pub can_demote: bool,
-    /// Whether the image can cut a running engine off its leader.
+    /// Whether the image can disconnect a running engine from its leader.
     pub can_fence: bool,
-    /// Whether the data must be replaced by a copy of the leader's first, which needs the engine stopped.
+    /// Whether the data must be replaced by a copy of the leader's first, which needs the engine
+    /// stopped.
     pub needs_copy: bool,
 }
 
-/// What to do next.
+/// The next action that moves the engine towards the ordered role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// The engine is what the order says.
+    /// The engine has the ordered role.
     Done,
-    /// Nothing, until something changes.
+    /// Wait for a change.
     Wait,
-    /// Tell the engine.
+    /// Call this verb.
     Call(Verb),
-    /// Stop it: every start is fenced.
+    /// Stop the engine. An engine never starts writable.
     Stop,
 }
 
-/// Decides what to do next.
+/// Returns the next action that moves the engine towards the ordered role.
 pub fn next_act(facts: &Facts<'_>) -> Act {
     let Facts { order, under, .. } = facts;
     if !facts.alive {
-        // Whoever starts it does so under this order.
+        // The engine will be started under this order.
         return if **order == Order::Fence {
             Act::Done
         } else {
             Act::Wait
         };
     }
-    let same_term = lead_one_term(order, under);
-    let (leads, is_to_write) = (
+    let same_term = lead_same_term(order, under);
+    let (leads, should_write) = (
         matches!(under, Order::Lead { .. }),
         facts.lead == Lead::Writing,
     );
     let may_take_writes = leads && facts.led == Lead::Writing || facts.writable == Some(true);
-    let take_away = |verb, able| {
-        if able && facts.running {
+    let revoke = |verb, supported| {
+        if supported && facts.running {
             Act::Call(verb)
         } else {
             Act::Stop
         }
     };
-    if may_take_writes && !(same_term && is_to_write) {
-        return take_away(Verb::Demote, facts.can_demote);
+    if may_take_writes && !(same_term && should_write) {
+        return revoke(Verb::Demote, facts.can_demote);
     }
     if leads && !same_term {
-        return take_away(Verb::Fence, facts.can_fence);
+        return revoke(Verb::Fence, facts.can_fence);
     }
-    // Somebody else may have told it to take no more writes.
+    // Something other than this agent may have made the engine read-only.
     let was_deposed =
-        leads && (facts.led != facts.lead || is_to_write && facts.writable == Some(false));
+        leads && (facts.led != facts.lead || should_write && facts.writable == Some(false));
     if !is_news(order, under, facts.lead) && facts.is_done && !was_deposed {
         return Act::Done;
     }
     match order {
-        Order::Fence => take_away(Verb::Fence, facts.can_fence),
+        Order::Fence => revoke(Verb::Fence, facts.can_fence),
         Order::Lead { .. } if matches!(under, Order::Follow { .. }) => {
-            take_away(Verb::Fence, facts.can_fence)
+            revoke(Verb::Fence, facts.can_fence)
         }
         Order::Follow { .. } if facts.needs_copy => Act::Stop,
         _ if !facts.running => Act::Wait,
         Order::Follow { .. } => Act::Call(Verb::Follow),
-        Order::Lead { .. } if is_to_write => Act::Call(Verb::Promote),
+        Order::Lead { .. } if should_write => Act::Call(Verb::Promote),
         Order::Lead { .. } => Act::Call(Verb::LinkFollow),
     }
 }
 
-fn lead_one_term(order: &Order, under: &Order) -> bool {
-    matches!((order, under), (Order::Lead { term, .. }, Order::Lead { term: present, .. }) if term == present)
+fn lead_same_term(order: &Order, under: &Order) -> bool {
+    matches!((order, under), (Order::Lead { term, .. }, Order::Lead { term: current, .. }) if term == current)
 }
 
-/// Whether an engine that is `under` one order must be told of `order`. Who confirms writes is no news to a leader that takes
-/// none: it is told before its promotion.
+/// Whether `order` must be sent to an engine for which the order `under` is in effect. A leader
+/// that accepts no writes needs no acknowledgement changes: it receives them before its promotion.
 pub fn is_news(order: &Order, under: &Order, lead: Lead) -> bool {
-    order != under && (lead == Lead::Writing || !lead_one_term(order, under))
+    order != under && (lead == Lead::Writing || !lead_same_term(order, under))
 }
 
-/// The order that an engine is under which is started while `order` holds: it follows at once, but takes
-/// no writes.
+/// Returns the order in effect for an engine that starts during `order`. A follower replicates
+/// immediately, but a leader starts fenced.
 pub fn started_under(order: &Order) -> Order {
     match order {
         Order::Follow { .. } => order.clone(),
@@ -221,8 +224,8 @@ mod tests {
         ]
     }
 
-    /// What the engine does, as a model: it may be anywhere, calls may fail after they took effect, and
-    /// it may die.
+    /// A model of an engine that can be in any state, can exit, and whose calls can fail after
+    /// taking effect.
     #[derive(Clone, Debug)]
     #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
     struct Engine {
@@ -266,9 +269,10 @@ mod tests {
             })
         }
 
-        /// Carries out an act as the agent does; `lost`: it took effect, but nobody heard so.
-        fn take(&mut self, act: Act, order: &Order, lost: bool) {
-            match act {
+        /// Performs an action as the agent does. With `lost`, it takes effect but reports no
+        /// result.
+        fn apply(&mut self, action: Act, order: &Order, lost: bool) {
+            match action {
                 Act::Done | Act::Wait => {}
                 Act::Stop => self.alive = false,
                 Act::Call(Verb::Demote | Verb::Fence) => {
@@ -289,7 +293,7 @@ mod tests {
         }
     }
 
-    /// From any engine under any order to any other order, whatever is lost on the way.
+    /// Covers every pair of orders, with and without lost results.
     #[test]
     fn an_engine_gets_to_every_order_from_every_other() {
         for (verbs, lost) in [(true, false), (false, false), (true, true), (false, true)] {
@@ -297,19 +301,19 @@ mod tests {
                 for second in orders() {
                     let mut engine = Engine::start(&first);
                     engine.running = true;
-                    engine.take(engine.next(&first, verbs), &first, lost);
+                    engine.apply(engine.next(&first, verbs), &first, lost);
                     for step in 0.. {
                         assert!(step < 10, "{first:?} to {second:?}: {engine:?}");
-                        let act = engine.next(&second, verbs);
-                        if act == Act::Done {
+                        let action = engine.next(&second, verbs);
+                        if action == Act::Done {
                             break;
                         }
                         let before = engine.clone();
-                        engine.take(act, &second, false);
+                        engine.apply(action, &second, false);
                         let became = engine.writable || engine.follows != before.follows;
                         assert!(
                             !(before.writable && engine.follows.is_some() && became),
-                            "it followed while it took writes: {before:?}"
+                            "a writable engine started to follow: {before:?}"
                         );
                         if !engine.alive {
                             engine = Engine::start(&second);
@@ -341,11 +345,11 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_somebody_else_made_take_no_writes_is_promoted_again() {
+    fn an_externally_demoted_leader_is_promoted_again() {
         let order = &orders()[4];
         let mut engine = Engine::start(order);
         engine.running = true;
-        engine.take(Act::Call(Verb::Promote), order, false);
+        engine.apply(Act::Call(Verb::Promote), order, false);
         assert_eq!(engine.next(order, true), Act::Done);
         engine.writable = false;
         assert_eq!(engine.next(order, true), Act::Call(Verb::Promote));
@@ -357,8 +361,8 @@ mod tests {
         let orders = orders();
         let (leading, fence) = (&orders[4], &Order::Fence);
         let [follow, promote, cut] = [Verb::LinkFollow, Verb::Promote, Verb::Fence].map(Act::Call);
-        for (under, led, writable, order, lead, act) in [
-            // The promotion may have taken effect, whatever the engine said before.
+        for (under, led, writable, order, lead, action) in [
+            // The promotion may have taken effect, whatever the engine last reported.
             (leading, Writing, false, leading, Fenced, Act::Stop),
             (leading, Mirroring, true, leading, Mirroring, Act::Stop),
             (fence, Writing, false, leading, Mirroring, follow),
@@ -382,7 +386,7 @@ mod tests {
                 can_fence: true,
                 needs_copy: false,
             };
-            assert_eq!(next_act(&facts), act, "{facts:?}");
+            assert_eq!(next_act(&facts), action, "{facts:?}");
         }
     }
 

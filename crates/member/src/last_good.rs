@@ -1,27 +1,28 @@
-//! Which settings the engine is started with: the wanted ones, or the last ones that it took; pure.
+//! Chooses between the desired settings and the last known good settings for an engine start.
 //!
-//! Some values only the engine can judge: a time zone, a size beyond its memory. Invariant: such a
-//! value never keeps a member out. After two starts in a row that failed with the wanted settings
-//! come two with what the engine ran with last, two with what it was started with last, and so on: if
-//! the settings are to blame the member comes up without them, else they lose nothing.
+//! Only the engine can validate some values, such as a time zone or a size that exceeds its memory.
+//! Invariant: such a value never keeps a member down. After two consecutive failed starts with the
+//! desired settings, the agent tries the settings that the engine last ran with twice, then those
+//! that it last started with twice, and repeats the cycle. If the desired settings are the cause,
+//! the member starts without them. Otherwise they are tried again.
 
 use backlot_standard::status::RefusedSettings;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Values, changed};
 
-/// Starts in a row that must fail before other settings are tried.
+/// Number of consecutive failed starts before other settings are tried.
 const TRIES: u32 = 2;
 
-/// What is known of how the engine took its settings; kept on the volume.
+/// Records which settings the engine accepted and rejected. Persisted on the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LastGood {
-    /// The settings with which the engine last came up and finished `post-start`.
+    /// The settings with which the engine last started and completed `post-start`.
     good: Option<Good>,
-    /// What that engine runs with since it took other settings without a restart.
+    /// The settings in effect after a later reconfiguration without a restart.
     live: Option<Good>,
-    /// Settings with which it failed to.
+    /// The settings with which the engine failed to start.
     failed: Option<Failed>,
 }
 
@@ -29,7 +30,7 @@ pub struct LastGood {
 #[serde(rename_all = "camelCase")]
 struct Good {
     settings: Values,
-    /// Generation of the view that they were of.
+    /// Generation of the view that contained these settings.
     generation: u64,
 }
 
@@ -37,44 +38,44 @@ struct Good {
 #[serde(rename_all = "camelCase")]
 struct Failed {
     settings: Values,
-    /// Failed starts since they were first tried, with them and with the good ones.
+    /// Number of failed starts since these settings were first tried, including fallback starts.
     starts: u32,
-    /// The engine came up without them: they are to blame.
+    /// Whether the engine started without these settings, which identifies them as the cause.
     proven: bool,
-    /// Last words of the engine, or of the verb that refused them.
+    /// The last output of the engine, or of the verb that rejected the settings.
     message: String,
 }
 
 impl LastGood {
-    /// The settings to use while `wanted` is what the view of this generation says, and the
-    /// generation that they are of.
-    pub fn choose(&self, wanted: Values, generation: u64) -> (Values, u64) {
-        let Some(failed) = self.failure_of(&wanted) else {
-            return (wanted, generation);
+    /// Returns the settings for the next start and the view generation that they come from.
+    /// `desired` and `generation` describe the current view.
+    pub fn choose(&self, desired: Values, generation: u64) -> (Values, u64) {
+        let Some(failed) = self.failure_of(&desired) else {
+            return (desired, generation);
         };
-        let others: Vec<_> = self.live.iter().chain(&self.good).collect();
-        let turn = (failed.starts / TRIES) as usize % (1 + others.len());
-        let other = turn.checked_sub(1).and_then(|turn| others.get(turn));
-        other.map_or((wanted, generation), |good| {
+        let fallbacks: Vec<_> = self.live.iter().chain(&self.good).collect();
+        let turn = (failed.starts / TRIES) as usize % (1 + fallbacks.len());
+        let fallback = turn.checked_sub(1).and_then(|turn| fallbacks.get(turn));
+        fallback.map_or((desired, generation), |good| {
             (good.settings.clone(), good.generation)
         })
     }
 
-    /// A start with the settings `with` failed while `wanted` was wanted.
-    pub fn note_failure(&mut self, with: &Values, wanted: &Values, message: String) {
-        let instead = self.failure_of(wanted).is_some() && with != wanted;
+    /// Records a failed start with the settings `used`.
+    pub fn note_failure(&mut self, used: &Values, desired: &Values, message: String) {
+        let is_fallback = self.failure_of(desired).is_some() && used != desired;
         match &mut self.failed {
-            Some(failed) if instead => {
+            Some(failed) if is_fallback => {
                 failed.starts += 1;
                 failed.proven = false;
             }
-            Some(failed) if failed.settings == *with => {
+            Some(failed) if failed.settings == *used => {
                 failed.starts += 1;
                 failed.message = message;
             }
             Some(_) | None => {
                 self.failed = Some(Failed {
-                    settings: with.clone(),
+                    settings: used.clone(),
                     starts: 1,
                     proven: false,
                     message,
@@ -83,34 +84,34 @@ impl LastGood {
         }
     }
 
-    /// The engine came up with the settings `with`, of this generation, while `wanted` was wanted.
-    pub fn note_success(&mut self, with: &Values, generation: u64, wanted: &Values) {
-        self.note_wanted(wanted);
+    /// Records a successful start with the settings `used`, which come from view `generation`.
+    pub fn note_success(&mut self, used: &Values, generation: u64, desired: &Values) {
+        self.note_wanted(desired);
         match &mut self.failed {
-            Some(failed) if with != wanted => {
+            Some(failed) if used != desired => {
                 failed.starts = TRIES;
                 failed.proven = true;
             }
             Some(_) | None => self.failed = None,
         }
         self.live = None;
-        if self.good.as_ref().is_none_or(|good| good.settings != *with) {
+        if self.good.as_ref().is_none_or(|good| good.settings != *used) {
             self.good = Some(Good {
-                settings: with.clone(),
+                settings: used.clone(),
                 generation,
             });
         }
     }
 
-    /// The running engine took settings without a restart, of this generation; `applied` is what it runs
-    /// with now, while `wanted` was wanted.
-    pub fn note_live(&mut self, applied: &Values, generation: u64, wanted: &Values) {
+    /// Records a reconfiguration without a restart for view `generation`. `applied` holds the
+    /// settings that are now in effect.
+    pub fn note_live(&mut self, applied: &Values, generation: u64, desired: &Values) {
         let Some(good) = &self.good else { return };
         let before = self.live.as_ref().unwrap_or(good).generation;
         self.live = (good.settings != *applied).then(|| Good {
             settings: applied.clone(),
-            // Others may still wait for a restart.
-            generation: if applied == wanted {
+            // Other keys may still be pending a restart.
+            generation: if applied == desired {
                 generation
             } else {
                 before
@@ -118,21 +119,21 @@ impl LastGood {
         });
     }
 
-    /// The view wants these settings: failures of others count no longer.
-    pub fn note_wanted(&mut self, wanted: &Values) {
-        self.failed.take_if(|failed| failed.settings != *wanted);
+    /// Discards a recorded failure unless it concerns the `desired` settings.
+    pub fn note_wanted(&mut self, desired: &Values) {
+        self.failed.take_if(|failed| failed.settings != *desired);
     }
 
-    /// The wanted settings get a new chance.
+    /// Discards the recorded failure, so that the desired settings are tried again.
     pub fn forgive(&mut self) {
         self.failed = None;
     }
 
-    /// What to report while `wanted` is wanted and the engine runs without it.
-    pub fn refused(&self, wanted: &Values) -> Option<RefusedSettings> {
-        let failed = self.failure_of(wanted).filter(|failed| failed.proven)?;
+    /// Returns the rejected settings to report while the engine runs without the `desired` values.
+    pub fn refused(&self, desired: &Values) -> Option<RefusedSettings> {
+        let failed = self.failure_of(desired).filter(|failed| failed.proven)?;
         let good = &self.good.as_ref()?.settings;
-        let mut keys: Vec<String> = changed(good, wanted).cloned().collect();
+        let mut keys: Vec<String> = changed(good, desired).cloned().collect();
         keys.sort();
         Some(RefusedSettings {
             keys,
@@ -140,9 +141,9 @@ impl LastGood {
         })
     }
 
-    fn failure_of(&self, wanted: &Values) -> Option<&Failed> {
+    fn failure_of(&self, desired: &Values) -> Option<&Failed> {
         let failed = self.failed.as_ref();
-        failed.filter(|failed| failed.settings == *wanted)
+        failed.filter(|failed| failed.settings == *desired)
     }
 }
 
@@ -154,26 +155,28 @@ mod tests {
         [("zone".to_owned(), text.to_owned())].into()
     }
 
-    /// Plays a story: `+` a start that works, `-` one that fails, `!` a new chance; a word is the
-    /// value wanted from then on, which the running engine takes at once after a `=`. Returns the values that the starts were made with.
-    fn play(story: &str) -> (LastGood, String) {
-        let (mut record, mut wanted, mut tried) = (LastGood::default(), values(""), String::new());
-        for (generation, event) in story.split_whitespace().enumerate() {
-            let (with, of) = record.choose(wanted.clone(), generation as u64);
+    /// Runs a script and returns the record and the values used for the starts.
+    ///
+    /// `+` is a successful start, `-` a failed start and `!` a retry request. A word sets the
+    /// desired value. With the prefix `=`, the running engine applies that value immediately.
+    fn run_script(script: &str) -> (LastGood, String) {
+        let (mut record, mut desired, mut tried) = (LastGood::default(), values(""), String::new());
+        for (generation, event) in script.split_whitespace().enumerate() {
+            let (used, origin) = record.choose(desired.clone(), generation as u64);
             match event {
-                "+" => record.note_success(&with, of, &wanted),
-                "-" => record.note_failure(&with, &wanted, format!("no {}", with["zone"])),
+                "+" => record.note_success(&used, origin, &desired),
+                "-" => record.note_failure(&used, &desired, format!("no {}", used["zone"])),
                 "!" => record.forgive(),
                 value => {
-                    wanted = values(value.trim_start_matches('='));
-                    record.note_wanted(&wanted);
+                    desired = values(value.trim_start_matches('='));
+                    record.note_wanted(&desired);
                     if value.starts_with('=') {
-                        record.note_live(&wanted, generation as u64, &wanted);
+                        record.note_live(&desired, generation as u64, &desired);
                     }
                 }
             }
             if ["+", "-"].contains(&event) {
-                tried.push_str(&with["zone"]);
+                tried.push_str(&used["zone"]);
             }
         }
         (record, tried)
@@ -182,53 +185,53 @@ mod tests {
     #[test]
     fn refused_settings_are_tried_twice_and_then_the_last_good_ones_are_used() {
         let cases = [
-            ("nothing good is known", "a - - - -", "aaaa"),
+            ("no known good settings", "a - - - -", "aaaa"),
             ("one failure proves nothing", "a + b - +", "abb"),
             ("refused", "a + b - - + + +", "abbaaa"),
-            ("both fail: in turns", "a + b - - - - - - +", "abbaabba"),
+            ("both fail: alternate", "a + b - - - - - - +", "abbaabba"),
             (
                 "both fail, then the good ones work",
                 "a + b - - - + +",
                 "abbaaa",
             ),
             (
-                "another value is a new try",
+                "a new value is tried again",
                 "a + b - - + c - - + d +",
                 "abbaccad",
             ),
-            ("what it took while it ran", "a + =b c - - + +", "accbb"),
+            ("applied live", "a + =b c - - + +", "accbb"),
             (
-                "taken while it ran, and no start works with it",
+                "applied live, but fails at startup",
                 "a + =b c - - - - + +",
                 "accbbaa",
             ),
-            ("a new try on order", "a + b - - + ! - - +", "abbabba"),
+            ("retry on request", "a + b - - + ! - - +", "abbabba"),
             ("reverted", "a + b - - + a + - - -", "abbaaaaa"),
-            ("it took them in the end", "a + b - + - - +", "abbbbb"),
+            ("accepted eventually", "a + b - + - - +", "abbbbb"),
         ];
-        for (name, story, tried) in cases {
-            assert_eq!(play(story).1, tried, "{name}");
+        for (name, script, tried) in cases {
+            assert_eq!(run_script(script).1, tried, "{name}");
         }
     }
 
     #[test]
-    fn what_is_refused_is_told_only_when_the_engine_runs_without_it() {
-        let told = |story: &str, wanted: &str| play(story).0.refused(&values(wanted));
+    fn rejected_settings_are_reported_only_when_the_engine_runs_without_them() {
+        let reported = |script: &str, desired: &str| run_script(script).0.refused(&values(desired));
         let refused = RefusedSettings {
             keys: vec!["zone".to_owned()],
             message: "no b".to_owned(),
         };
-        assert_eq!(told("a + b - -", "b"), None);
-        assert_eq!(told("a + b - - +", "b"), Some(refused));
-        assert_eq!(told("a + b - - + -", "b"), None);
-        assert_eq!(told("a + b - - +", "c"), None);
-        assert_eq!(told("a + b - - + !", "b"), None);
-        assert_eq!(told("b - - -", "b"), None);
+        assert_eq!(reported("a + b - -", "b"), None);
+        assert_eq!(reported("a + b - - +", "b"), Some(refused));
+        assert_eq!(reported("a + b - - + -", "b"), None);
+        assert_eq!(reported("a + b - - +", "c"), None);
+        assert_eq!(reported("a + b - - + !", "b"), None);
+        assert_eq!(reported("b - - -", "b"), None);
     }
 
     #[test]
-    fn while_they_are_refused_the_settings_in_force_keep_their_generation() {
-        let (record, _) = play("a + b - - +");
+    fn fallback_settings_keep_their_generation() {
+        let (record, _) = run_script("a + b - - +");
         assert_eq!(record.choose(values("b"), 9), (values("a"), 1));
         assert_eq!(record.choose(values("a"), 9), (values("a"), 9));
     }

@@ -1,33 +1,33 @@
-//! `elections: agent`: what to tell the engine about the leader that the view names; a pure
-//! function.
+//! Decides the engine's role when the cluster view names the leader (`elections: agent`, SPEC.md
+//! §5.4).
 //!
-//! Invariant: `promote` is called on no member but the one that the view names; a member that takes
-//! writes while the view names another loses that at once.
+//! Invariant: `promote` is called only on the member that the view names. Any other writable member
+//! is demoted immediately.
 
 use backlot_standard::manifest::Elections;
 use backlot_standard::result::RoleOutput;
 use backlot_standard::view::{ClusterView, GroupView};
 
-/// Everything that the decision depends on.
+/// The inputs of [`decide`].
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not states"
 )]
 pub struct Facts<'a> {
-    /// This member.
+    /// This member's ID.
     pub member: &'a str,
-    /// The leader: of the view, or this member while it founds.
+    /// The leader in the view, or this member while it bootstraps the group.
     pub leader: Option<Leader<'a>>,
-    /// Whether the group is founded, or being founded by this member.
+    /// Whether the group is bootstrapped, or this member is bootstrapping it.
     pub founded: bool,
     /// Whether the engine runs and `post-start` is done.
     pub running: bool,
-    /// Last answer of `role`; `None` = unknown.
+    /// The last output of the `role` verb. `None` if unknown.
     pub role: Option<&'a RoleOutput>,
-    /// Whether this agent promoted it since its start or last demotion.
+    /// Whether this agent has promoted the engine since its start or last demotion.
     pub promoted: bool,
-    /// Whom the engine was last told to follow since its start.
+    /// The [`Leader::key`] of the last `follow` call since the engine started.
     pub followed: Option<&'a str>,
     /// Whether the image can follow.
     pub can_follow: bool,
@@ -42,18 +42,19 @@ pub struct Leader<'a> {
     pub id: &'a str,
     /// DNS name.
     pub name: &'a str,
-    /// Present address.
+    /// Current address.
     pub address: &'a str,
 }
 
 impl<'a> Leader<'a> {
-    /// The leader that the view names to this member; the founder leads while it founds.
+    /// Returns the leader of `member`'s group. If the view names none, the bootstrap member regards
+    /// itself as the leader during the bootstrap.
     pub fn of(view: &'a ClusterView, member: &str) -> Option<Self> {
         let own = view.member(member)?;
         let group = view.group_of(own)?;
         let founder = group.founder.as_ref();
-        let founding = founder.filter(|founder| !group.founded && **founder == own.id);
-        let leader = view.member(group.leader.as_ref().or(founding)?)?;
+        let bootstrapping = founder.filter(|founder| !group.founded && **founder == own.id);
+        let leader = view.member(group.leader.as_ref().or(bootstrapping)?)?;
         Some(Self {
             id: &leader.id,
             name: &leader.name,
@@ -61,13 +62,13 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// What must be told to a follower again when it changes.
+    /// Returns a key that changes whenever `follow` must be called again.
     pub fn key(&self) -> String {
         format!("{} {} {}", self.id, self.name, self.address)
     }
 }
 
-/// Whether a member that founds this group still must become writable.
+/// Whether the member that bootstraps this group still has to become writable.
 pub fn awaits_promotion(
     elections: Elections,
     group: Option<&GroupView>,
@@ -78,22 +79,22 @@ pub fn awaits_promotion(
     elections == Elections::Agent && leader.is_none_or(|leader| leader == member) && !writable
 }
 
-/// What to do.
+/// The action that gives the engine its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Nothing.
+    /// No action is needed or possible.
     Nothing,
-    /// `promote`.
+    /// Call `promote`.
     Promote,
-    /// `follow`.
+    /// Call `follow`.
     Follow,
-    /// `demote`.
+    /// Call `demote`.
     Demote,
-    /// No `demote`: restart, every start is fenced.
+    /// Restart the engine, because the image has no `demote`. An engine always starts fenced.
     RestartFenced,
 }
 
-/// Decides what to tell the engine.
+/// Returns the action that gives the engine the role that the view assigns.
 pub fn decide(facts: &Facts<'_>) -> Act {
     let Some(leader) = &facts.leader else {
         return Act::Nothing;
@@ -103,15 +104,14 @@ pub fn decide(facts: &Facts<'_>) -> Act {
     }
     let writable = facts.role.map(|role| role.writable);
     if leader.id == facts.member {
-        // Unknown is not "not writable": wait for an answer.
+        // An unknown role does not mean read-only. Wait for the output of `role`.
         return if writable == Some(false) {
             Act::Promote
         } else {
             Act::Nothing
         };
     }
-    // Also when its role is not known now: what was promoted counts as writable until it was
-    // demoted.
+    // A promoted engine counts as writable until it is demoted, even if its role is unknown.
     if writable == Some(true) || facts.promoted {
         return if facts.can_demote {
             Act::Demote
@@ -193,7 +193,7 @@ mod tests {
                 Act::Nothing,
             ),
             (
-                "named, not founded",
+                "named, not bootstrapped",
                 Facts {
                     founded: false,
                     ..base.clone()
@@ -201,7 +201,7 @@ mod tests {
                 Act::Nothing,
             ),
             (
-                "nobody named",
+                "no leader named",
                 Facts {
                     leader: None,
                     role: Some(&writable),
@@ -227,7 +227,7 @@ mod tests {
                 Act::Nothing,
             ),
             (
-                "its address changed",
+                "leader address changed",
                 Facts {
                     followed: Some("m-1 m-1 10.0.0.9"),
                     ..other.clone()
@@ -269,8 +269,8 @@ mod tests {
                 Act::RestartFenced,
             ),
         ];
-        for (name, facts, act) in cases {
-            assert_eq!(decide(&facts), act, "{name}");
+        for (name, facts, action) in cases {
+            assert_eq!(decide(&facts), action, "{name}");
         }
     }
 }

@@ -1,7 +1,20 @@
-//! What a member's agent decides, as pure functions: the agent acts on them, and so do the members
-//! that tests simulate.
+//! The decisions of a member's agent, as pure functions (ADR 13). Both the real agent and the
+//! simulated members in tests use them.
 //!
-//! Invariant: no IO, no clock, no async; what is known comes as arguments.
+//! Invariant: no IO, clock or async code. All inputs are arguments.
+//!
+//! # Example
+//!
+//! ```
+//! use backlot_member::lifecycle::{Facts, Step, decide};
+//! use backlot_member::volume::Volume;
+//!
+//! // The container can exit immediately if no engine is running.
+//! let volume = Volume::None;
+//! let mut facts = Facts::new(None, "orders-0", &volume);
+//! facts.terminating = true;
+//! assert_eq!(decide(&facts), Step::Exit);
+//! ```
 
 pub mod config;
 pub mod election;
@@ -14,7 +27,7 @@ pub mod volume;
 
 use std::time::Duration;
 
-/// Pause after failures in a row: one second, doubling up to a minute.
+/// Returns the delay after consecutive failures: one second, doubling up to one minute.
 pub fn back_off(failures: u32) -> Duration {
     Duration::from_secs(1 << failures.min(6)).min(Duration::from_mins(1))
 }

@@ -1,9 +1,11 @@
-//! What to do next with the engine: a pure function of what is known.
+//! Decides the next step in the engine's lifecycle (SPEC.md §9).
 //!
-//! Invariants: absence of a view, an answer or a record permits nothing; an empty volume is founded
-//! only on the operator's order and only by the member that its durable record names; data that is
-//! not this member's is never started over. Every step may be interrupted anywhere: the next
-//! decision starts from what is then known.
+//! Invariants:
+//! - A missing view, verb result or record never permits an action.
+//! - An empty volume is bootstrapped only at the operator's request, and only by the member that
+//!   the operator has durably recorded.
+//! - The engine never starts on data that does not belong to this member.
+//! - Any step may be interrupted. The next decision starts from the state observed then.
 
 use std::time::Duration;
 
@@ -21,21 +23,21 @@ use crate::volume::Volume;
 /// An operation that changes whether the engine runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Found the group.
+    /// Bootstrap the group.
     Found,
     /// Stop and start again.
     Restart,
     /// Stop and stay stopped.
     Stop,
-    /// Run a verb that needs the engine stopped, then go on as before.
+    /// Run a verb that needs the engine stopped, then resume.
     Stopped(Verb),
 }
 
 impl Order {
-    /// The order that an act is; `None` for a verb that leaves the engine as it is.
-    pub fn of(act: Act, manifest: Option<&Manifest>) -> Option<Self> {
+    /// Returns the order for an operation, or `None` if it neither starts nor stops the engine.
+    pub fn of(action: Act, manifest: Option<&Manifest>) -> Option<Self> {
         let needs = |verb| manifest.map(|manifest| manifest.rule(verb).engine);
-        match act {
+        match action {
             Act::Restart => Some(Self::Restart),
             Act::Stop => Some(Self::Stop),
             Act::Verb(Verb::Found) => Some(Self::Found),
@@ -47,65 +49,65 @@ impl Order {
     }
 }
 
-/// Everything that the decision depends on.
+/// The inputs of [`decide`].
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not states"
 )]
 pub struct Facts<'a> {
-    /// The container is to end.
+    /// Whether the container is terminating.
     pub terminating: bool,
     /// Why the manifest cannot be used.
     pub manifest_error: Option<&'a str>,
-    /// Generation of the view held.
+    /// Generation of the stored view.
     pub view: Option<u64>,
     /// This member's entry in the view.
     pub member: Option<&'a Member>,
-    /// Its group in the view.
+    /// This member's group in the view.
     pub group: Option<&'a GroupView>,
-    /// The volume.
+    /// The ownership state of the volume.
     pub volume: &'a Volume,
-    /// Whether the engine's process is there.
+    /// Whether the engine process exists.
     pub alive: bool,
-    /// Whether it answered `up` since its start.
+    /// Whether the engine has reported `up` since it started.
     pub up: bool,
-    /// Whether `post-start` was done since its start.
+    /// Whether `post-start` has completed since the engine started.
     pub post_started: bool,
-    /// Why `post-start` found the running engine's data to be somebody else's.
+    /// Why `post-start` rejected the running engine's data as foreign.
     pub rejected: Option<&'a str>,
-    /// Why a running engine must be stopped and started again.
+    /// Why the running engine must be restarted.
     pub unwell: Option<&'static str>,
-    /// The oldest order that is not done.
+    /// The oldest unfinished order.
     pub order: Option<Order>,
-    /// Whether the engine was stopped since the order came.
+    /// Whether the engine has stopped since the order arrived.
     pub order_stopped: bool,
-    /// Whether the engine is to stay stopped.
+    /// Whether the engine must stay stopped.
     pub held: bool,
-    /// Time to wait before the next try of anything.
+    /// Remaining backoff before the next attempt of any step.
     pub pause: Option<Duration>,
-    /// What `prepare` said since the engine last ended.
+    /// The output of `prepare`, if it has run since the engine last exited.
     pub data: Option<DataState>,
     /// Whether the image can clone.
     pub can_clone: bool,
-    /// Whether members that elect want the data replaced by a copy of their leader's.
+    /// Whether the election requires replacing the data with a copy of the leader's.
     pub needs_copy: bool,
-    /// Whether a link wants the data replaced, with the engine stopped.
+    /// Whether a link requires replacing the data while the engine is stopped.
     pub needs_seed: bool,
-    /// Whether a link replaces the data of every member, and none is to start before all are done.
+    /// Whether a link is seeding every member, so that none may start until all have finished.
     pub awaits_seeds: bool,
     /// Engine state that `found` needs; `None` when the image has no such verb.
     pub found_needs: Option<EngineState>,
-    /// Whether `found` was done on this volume.
+    /// Whether `found` has completed on this volume.
     pub found_done: bool,
-    /// Whether a founding member still must become writable.
+    /// Whether the bootstrap member still has to become writable.
     pub awaits_promotion: bool,
-    /// Whether admitted members start beside the founder (`membership.founding: together`).
+    /// Whether admitted members start with the bootstrap member (`membership.founding: together`).
     pub founds_together: bool,
 }
 
 impl<'a> Facts<'a> {
-    /// A member of whose engine nothing is known yet.
+    /// Returns the facts for a member whose engine has not been observed yet.
     pub fn new(view: Option<&'a ClusterView>, member: &str, volume: &'a Volume) -> Self {
         let own = view.and_then(|view| view.member(member));
         Self {
@@ -137,37 +139,37 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// The next step.
+/// The next step in the engine's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, until something changes.
+    /// Wait for a change. Includes the reason if the member is blocked.
     Rest(Option<Blocked>),
-    /// Nothing, for this long or until something changes.
+    /// Wait for this duration or for a change.
     Pause(Duration),
     /// Stop the engine gracefully.
     Stop(&'static str),
-    /// Ask what the volume holds.
+    /// Run `prepare` to inspect the data on the volume.
     Prepare,
     /// Fill the volume from another member.
     Clone,
-    /// Fill it from the peer of a link.
+    /// Fill the volume from the peer of a link.
     Seed,
-    /// Render and start.
+    /// Run `render` and start the engine.
     Start {
-        /// As part of the founding.
+        /// Whether this start is part of the bootstrap.
         founding: bool,
     },
     /// Run `post-start`.
     PostStart,
     /// Run `found`.
     Found,
-    /// Run the verb of the order, the engine is stopped.
+    /// Run the order's verb while the engine is stopped.
     RunStopped(Verb),
-    /// The order is done.
+    /// Report the order as complete.
     Finish,
-    /// The order cannot be carried out.
+    /// Reject the order.
     Refuse(Blocked),
-    /// Tell the keeper to end the container.
+    /// Request that the supervisor exits, which ends the container.
     Exit,
 }
 
@@ -175,7 +177,7 @@ pub enum Step {
 pub fn decide(facts: &Facts<'_>) -> Step {
     if facts.terminating {
         return if facts.alive {
-            Step::Stop("the container ends")
+            Step::Stop("the container is terminating")
         } else {
             Step::Exit
         };
@@ -183,45 +185,45 @@ pub fn decide(facts: &Facts<'_>) -> Step {
     if let Some(error) = facts.manifest_error {
         return blocked(BlockReason::ManifestInvalid, error.to_owned());
     }
-    if let Some(step) = obey(facts) {
+    if let Some(step) = step_for_order(facts) {
         return step;
     }
     if facts.alive {
-        tend(facts)
+        step_while_alive(facts)
     } else {
-        start(facts)
+        step_while_stopped(facts)
     }
 }
 
-/// What an order demands before everything else.
-fn obey(facts: &Facts<'_>) -> Option<Step> {
+/// Returns the step that the pending order requires. It takes precedence over the normal lifecycle.
+fn step_for_order(facts: &Facts<'_>) -> Option<Step> {
     match facts.order? {
-        Order::Stop if facts.alive => Some(Step::Stop("ordered to stop")),
+        Order::Stop if facts.alive => Some(Step::Stop("a stop was requested")),
         Order::Stop => Some(Step::Finish),
         Order::Restart if facts.alive && !facts.order_stopped => {
-            Some(Step::Stop("ordered to restart"))
+            Some(Step::Stop("a restart was requested"))
         }
         Order::Restart if facts.alive && facts.up && facts.post_started => Some(Step::Finish),
         Order::Restart => None,
         Order::Stopped(_) if facts.alive => Some(Step::Stop("a verb needs the engine stopped")),
-        Order::Stopped(verb) => match (facts.pause, ownership(facts)) {
+        Order::Stopped(verb) => match (facts.pause, ownership_error(facts)) {
             (Some(pause), _) => Some(Step::Pause(pause)),
             (None, Some(blocked)) => Some(Step::Refuse(blocked)),
             (None, None) => Some(Step::RunStopped(verb)),
         },
-        Order::Found => found(facts),
+        Order::Found => bootstrap_step(facts),
     }
 }
 
-/// The founding, from wherever it is. `None` = the ordinary course leads on.
-fn found(facts: &Facts<'_>) -> Option<Step> {
+/// Returns the next bootstrap step, or `None` if the normal lifecycle applies.
+fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
     let (Some(member), Some(group)) = (facts.member, facts.group) else {
         return None;
     };
     if group.founder.as_deref() != Some(&member.id) {
-        let founder = group.founder.as_deref().unwrap_or("nobody");
+        let chosen = group.founder.as_deref().unwrap_or("not set");
         let message = format!(
-            "the view names {founder} as founder of this group, not {}",
+            "{} cannot bootstrap the group: the bootstrap member is {chosen}",
             member.id
         );
         return Some(refuse(BlockReason::NotFounder, message));
@@ -229,7 +231,7 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
     if group.founded && !facts.found_done && facts.found_needs.is_some() {
         return Some(refuse(
             BlockReason::AlreadyFounded,
-            "the group was founded before, but not with this volume".to_owned(),
+            "the group was already bootstrapped with a different volume".to_owned(),
         ));
     }
     let verb_due = facts.found_needs.is_some() && !facts.found_done;
@@ -237,14 +239,14 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
     if facts.alive {
         let running = facts.up && facts.post_started;
         return match (verb_due, needs_running) {
-            (true, false) => Some(Step::Stop("founding needs the engine stopped")),
+            (true, false) => Some(Step::Stop("the bootstrap needs the engine stopped")),
             (true, true) if running => facts.pause.map(Step::Pause).or(Some(Step::Found)),
             (false, _) if running && facts.awaits_promotion => Some(Step::Rest(None)),
             (false, _) if running => Some(Step::Finish),
             (true, true) | (false, _) => None,
         };
     }
-    if let Some(blocked) = ownership(facts) {
+    if let Some(blocked) = ownership_error(facts) {
         return Some(Step::Refuse(blocked));
     }
     if let Some(pause) = facts.pause {
@@ -266,23 +268,23 @@ fn found(facts: &Facts<'_>) -> Option<Step> {
             DataState::Stale | DataState::Retired | DataState::Foreign | DataState::Unreadable,
         ) => {
             let message =
-                "the volume holds data already; move it away, or delete the claim if nobody needs it"
+                "the volume already contains data; move the data, or delete the claim if it is not needed"
                     .to_owned();
             Some(refuse(BlockReason::DataNotFresh, message))
         }
     }
 }
 
-/// The engine's process is there.
-fn tend(facts: &Facts<'_>) -> Step {
+/// Returns the next step while the engine process exists.
+fn step_while_alive(facts: &Facts<'_>) -> Step {
     if facts.rejected.is_some() {
-        return Step::Stop("its data is not this member's");
+        return Step::Stop("the data does not belong to this member");
     }
-    if let Some(why) = facts.unwell {
-        return Step::Stop(why);
+    if let Some(reason) = facts.unwell {
+        return Step::Stop(reason);
     }
     if facts.needs_seed {
-        return Step::Stop("its link replaces its data");
+        return Step::Stop("a link is replacing the data");
     }
     if facts.up && !facts.post_started {
         return facts.pause.map_or(Step::PostStart, Step::Pause);
@@ -290,12 +292,12 @@ fn tend(facts: &Facts<'_>) -> Step {
     Step::Rest(None)
 }
 
-/// The engine's process is not there.
-fn start(facts: &Facts<'_>) -> Step {
+/// Returns the next step while there is no engine process.
+fn step_while_stopped(facts: &Facts<'_>) -> Step {
     if facts.held {
         return Step::Rest(None);
     }
-    if let Some(blocked) = ownership(facts) {
+    if let Some(blocked) = ownership_error(facts) {
         return Step::Rest(Some(blocked));
     }
     if let Some(message) = facts.rejected {
@@ -316,23 +318,23 @@ fn start(facts: &Facts<'_>) -> Step {
     let (Some(member), Some(group)) = (facts.member, facts.group) else {
         return Step::Rest(None);
     };
-    start_with(data, facts, member, group)
+    step_for_data(data, facts, member, group)
 }
 
-/// What a volume's data permits a member to do that may run.
-fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &GroupView) -> Step {
-    let coming = member.state == MemberState::Joining;
+/// Returns the step that the state of the data allows, for a member that is permitted to run.
+fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &GroupView) -> Step {
+    let joining = member.state == MemberState::Joining;
     match data {
         DataState::Existing | DataState::Unreadable if facts.needs_copy => Step::Clone,
         DataState::Existing => Step::Start { founding: false },
-        // What the engine forms with them is the founder's to create: it alone has leave to.
+        // These members start early, but only the bootstrap member may initialize the group.
         DataState::Fresh | DataState::Incomplete
-            if !group.founded && coming && facts.founds_together =>
+            if !group.founded && joining && facts.founds_together =>
         {
             Step::Start { founding: false }
         }
         DataState::Fresh | DataState::Incomplete if !group.founded => {
-            blocked(BlockReason::WaitingForFounding, waiting(member, group))
+            blocked(BlockReason::WaitingForFounding, bootstrap_wait_message(member, group))
         }
         DataState::Fresh | DataState::Incomplete | DataState::Stale
             if member.state == MemberState::New =>
@@ -345,8 +347,8 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
                 ),
             )
         }
-        DataState::Fresh if coming && facts.can_clone => Step::Clone,
-        DataState::Fresh if coming => Step::Start { founding: false },
+        DataState::Fresh if joining && facts.can_clone => Step::Clone,
+        DataState::Fresh if joining => Step::Start { founding: false },
         DataState::Fresh => blocked(
             BlockReason::DataMissing,
             format!(
@@ -355,7 +357,7 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
             ),
         ),
         DataState::Incomplete | DataState::Stale
-            if facts.can_clone && (coming || member.state == MemberState::Joined) =>
+            if facts.can_clone && (joining || member.state == MemberState::Joined) =>
         {
             Step::Clone
         }
@@ -367,8 +369,8 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
         ),
         DataState::Retired => blocked(
             BlockReason::RetiredMember,
-            "the data belongs to a member that was removed from the cluster; give it an empty \
-             volume to join anew"
+            "the data belongs to a member that was removed from the cluster; give the member an \
+             empty volume to rejoin"
                 .to_owned(),
         ),
         DataState::Foreign => blocked(
@@ -383,11 +385,11 @@ fn start_with(data: DataState, facts: &Facts<'_>, member: &Member, group: &Group
     }
 }
 
-/// The way on where a volume cannot be used again. The runbook has the commands.
+/// The remedy for a volume that cannot be reused. The runbook lists the commands.
 const REPLACE: &str = "replace the member (runbook, Members)";
 
-/// Why the view and the volume do not permit this member to run; `None` = they do.
-fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
+/// Returns why the view or the volume prevents this member from running, if either does.
+fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
     let block = |reason: BlockReason, message: String| {
         Some(Blocked {
             reason: reason.to_string(),
@@ -402,7 +404,7 @@ fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
     let Some(generation) = facts.view else {
         return block(
             BlockReason::WaitingForView,
-            "no cluster view came yet; the operator sends it".to_owned(),
+            "waiting for the first cluster view; check that the operator is running".to_owned(),
         );
     };
     let (Some(member), Some(_)) = (facts.member, facts.group) else {
@@ -424,8 +426,8 @@ fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
             block(
                 BlockReason::VolumeReplaced,
                 format!(
-                    "the cluster knows {} with volume {}, this is volume {incarnation}; \
-                     bring the right one back, or {REPLACE}",
+                    "{} is registered with volume {}, but volume {incarnation} is mounted; \
+                     restore the original volume, or {REPLACE}",
                     member.id, member.incarnation
                 ),
             )
@@ -436,13 +438,13 @@ fn ownership(facts: &Facts<'_>) -> Option<Blocked> {
     }
 }
 
-fn waiting(member: &Member, group: &GroupView) -> String {
+fn bootstrap_wait_message(member: &Member, group: &GroupView) -> String {
     match group.founder.as_deref() {
-        Some(founder) if founder == member.id => {
-            "this member founds the group when the operator says so".to_owned()
+        Some(chosen) if chosen == member.id => {
+            "waiting for the operator's request to bootstrap the group".to_owned()
         }
-        Some(founder) => format!("{founder} founds the group first"),
-        None => "no founder is named yet".to_owned(),
+        Some(chosen) => format!("waiting for {chosen} to bootstrap the group"),
+        None => "waiting for the operator to choose a bootstrap member".to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tables: facts in, step out. One row changes one thing.
+//! Table-driven tests of `decide`. Each row varies one condition.
 
 #[path = "seed_tests.rs"]
 mod seed;
@@ -10,7 +10,7 @@ struct Case {
     volume: Volume,
 }
 
-fn case(state: MemberState, founder: Option<&str>, was_founded: bool) -> Case {
+fn case(state: MemberState, founder: Option<&str>, is_bootstrapped: bool) -> Case {
     Case {
         member: Member {
             id: "m-0".to_owned(),
@@ -23,7 +23,7 @@ fn case(state: MemberState, founder: Option<&str>, was_founded: bool) -> Case {
         group: GroupView {
             component: "data".to_owned(),
             founder: founder.map(str::to_owned),
-            founded: was_founded,
+            founded: is_bootstrapped,
             epoch: 1,
             ..GroupView::default()
         },
@@ -47,7 +47,7 @@ fn facts(case: &Case) -> Facts<'_> {
     }
 }
 
-/// A step by its name; blocked and refused ones by their reason.
+/// Returns the name of a step, with the reason if it is blocked or refused.
 fn name(step: &Step) -> String {
     match step {
         Step::Rest(Some(blocked)) => format!("blocked {}", blocked.reason),
@@ -55,7 +55,7 @@ fn name(step: &Step) -> String {
         Step::Rest(None) => "rest".to_owned(),
         Step::Pause(_) => "pause".to_owned(),
         Step::Stop(_) => "stop".to_owned(),
-        Step::Start { founding: true } => "start founding".to_owned(),
+        Step::Start { founding: true } => "start bootstrap".to_owned(),
         Step::Start { founding: false } => "start".to_owned(),
         Step::RunStopped(verb) => format!("run {}", verb.name()),
         _ => format!("{step:?}").to_lowercase(),
@@ -85,7 +85,7 @@ fn nothing_starts_without_view_membership_and_own_volume() {
     let mut known = case(MemberState::Joined, Some("m-1"), true);
     known.member.incarnation = "i-1".to_owned();
     check(&[
-        ("all is well", base.clone(), "prepare"),
+        ("healthy", base.clone(), "prepare"),
         ("volume known", facts(&known), "prepare"),
         (
             "stateless",
@@ -182,7 +182,7 @@ fn nothing_starts_without_view_membership_and_own_volume() {
 }
 
 #[test]
-fn what_the_volume_holds_decides_the_start() {
+fn the_data_state_determines_the_start() {
     let states = [
         MemberState::New,
         MemberState::Joining,
@@ -226,7 +226,7 @@ fn what_the_volume_holds_decides_the_start() {
         expect(DataState::Fresh, true, None, false),
         [waits, "start", missing, missing]
     );
-    // Even the founder does not found again when its data is gone.
+    // Even the bootstrap member does not bootstrap again after losing its data.
     assert_eq!(
         expect(DataState::Fresh, true, Some("m-0"), true),
         [waits, "clone", missing, missing]
@@ -259,14 +259,14 @@ fn what_the_volume_holds_decides_the_start() {
 }
 
 #[test]
-fn founding_needs_the_order_and_the_record() {
+fn bootstrap_requires_the_order_and_the_record() {
     let own = case(MemberState::New, Some("m-0"), false);
     let base = Facts {
         order: Some(Order::Found),
         ..facts(&own)
     };
     let other = case(MemberState::New, Some("m-1"), false);
-    let nobody = case(MemberState::New, None, false);
+    let unassigned = case(MemberState::New, None, false);
     let founded = case(MemberState::Joined, Some("m-0"), true);
     let fresh = Facts {
         data: Some(DataState::Fresh),
@@ -291,7 +291,7 @@ fn founding_needs_the_order_and_the_record() {
     let pause = Some(Duration::from_secs(2));
     check(&[
         (
-            "another is the founder",
+            "another member bootstraps",
             Facts {
                 group: Some(&other.group),
                 ..base.clone()
@@ -299,15 +299,15 @@ fn founding_needs_the_order_and_the_record() {
             "refuse NotFounder",
         ),
         (
-            "nobody is",
+            "no bootstrap member",
             Facts {
-                group: Some(&nobody.group),
+                group: Some(&unassigned.group),
                 ..base.clone()
             },
             "refuse NotFounder",
         ),
         (
-            "founded by an earlier volume",
+            "bootstrapped with an earlier volume",
             Facts {
                 group: Some(&founded.group),
                 ..base.clone()
@@ -333,7 +333,7 @@ fn founding_needs_the_order_and_the_record() {
             "pause",
         ),
         (
-            "data that nobody founded here",
+            "existing data without a bootstrap record",
             Facts {
                 data: Some(DataState::Existing),
                 ..base.clone()
@@ -348,9 +348,9 @@ fn founding_needs_the_order_and_the_record() {
             },
             "refuse DataNotFresh",
         ),
-        ("founded, to be started", done.clone(), "start founding"),
+        ("bootstrap done", done.clone(), "start bootstrap"),
         (
-            "founded and wiped before the view knows",
+            "wiped before the view records the bootstrap",
             Facts {
                 data: Some(DataState::Fresh),
                 ..done.clone()
@@ -384,7 +384,7 @@ fn founding_needs_the_order_and_the_record() {
         ),
         ("all done", running.clone(), "finish"),
         (
-            "running without having been founded",
+            "running before the bootstrap",
             Facts {
                 found_done: false,
                 ..running.clone()
@@ -402,7 +402,7 @@ fn founding_needs_the_order_and_the_record() {
         (
             "the verb needs the engine: start first",
             needs_running.clone(),
-            "start founding",
+            "start bootstrap",
         ),
         (
             "then the verb",
@@ -428,7 +428,7 @@ fn founding_needs_the_order_and_the_record() {
                 found_needs: None,
                 ..fresh.clone()
             },
-            "start founding",
+            "start bootstrap",
         ),
         (
             "no verb found, running",
@@ -452,7 +452,7 @@ fn founding_needs_the_order_and_the_record() {
 }
 
 #[test]
-fn orders_and_the_containers_end_come_first() {
+fn orders_and_termination_take_precedence() {
     let joined = case(MemberState::Joined, None, true);
     let down = Facts {
         data: Some(DataState::Existing),
@@ -499,7 +499,7 @@ fn orders_and_the_containers_end_come_first() {
             "blocked ForeignVolume",
         ),
         (
-            "unwell",
+            "unhealthy",
             Facts {
                 unwell: Some("hung"),
                 ..running.clone()
@@ -611,10 +611,10 @@ fn orders_and_the_containers_end_come_first() {
     ]);
 }
 
-/// Whatever the facts: without the founding order on the recorded founder nothing is founded,
-/// foreign data never starts.
+/// For all inputs, only the recorded bootstrap member bootstraps, and only on request. The engine
+/// never starts on foreign data.
 #[test]
-fn no_combination_founds_or_starts_what_it_must_not() {
+fn no_input_causes_an_unsafe_bootstrap_or_start() {
     let volumes = [
         Volume::None,
         ours("i-1"),
@@ -625,7 +625,7 @@ fn no_combination_founds_or_starts_what_it_must_not() {
             message: String::new(),
         },
     ];
-    let datas = [
+    let data_states = [
         None,
         Some(DataState::Fresh),
         Some(DataState::Existing),
@@ -655,7 +655,7 @@ fn no_combination_founds_or_starts_what_it_must_not() {
         let case = case(state, Some(founder), bit(1));
         for ((volume, data), order) in volumes
             .iter()
-            .flat_map(|v| datas.map(|d| (v, d)))
+            .flat_map(|v| data_states.map(|d| (v, d)))
             .flat_map(|p| orders.map(|o| (p, o)))
         {
             let facts = Facts {
@@ -675,9 +675,9 @@ fn no_combination_founds_or_starts_what_it_must_not() {
                 ..facts(&case)
             };
             let step = decide(&facts);
-            let founds = matches!(step, Step::Found | Step::Start { founding: true });
+            let bootstraps = matches!(step, Step::Found | Step::Start { founding: true });
             assert!(
-                !founds || order == Some(Order::Found) && founder == "m-0",
+                !bootstraps || order == Some(Order::Found) && founder == "m-0",
                 "{facts:?} {step:?}"
             );
             let starts =

@@ -1,4 +1,4 @@
-//! Operations of the operator: which one is taken, and what follows from a verb's answer.
+//! Validates the operator's operation requests and decides when to retry a verb (SPEC.md §7.1).
 
 use std::time::Duration;
 
@@ -7,57 +7,61 @@ use backlot_standard::result::{Exit, Retry};
 
 use crate::back_off;
 
-/// Calls of a short verb that answers *pending*, *later* or *busy*.
-const SHORT_CALLS: u32 = 10;
-/// Seconds in which a long verb may go on answering *pending*.
-const LONG_SECONDS: i64 = 24 * 3600;
-/// Calls that may end in *unknown*.
-const UNKNOWN_CALLS: u32 = 5;
-/// Pause before a pending verb is called again when it names none.
-const PENDING: Duration = Duration::from_secs(2);
-/// Longest id.
+/// Maximum number of calls of a short verb that returns *pending*, *later* or *busy*.
+const MAX_SHORT_CALLS: u32 = 10;
+/// Maximum time for which a long verb may keep returning *pending*, in seconds.
+const MAX_LONG_SECONDS: i64 = 24 * 3600;
+/// Maximum number of calls that end in *unknown*.
+const MAX_UNKNOWN_CALLS: u32 = 5;
+/// Retry delay for a pending verb that does not specify a delay.
+const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Maximum length of an operation ID.
 const MAX_ID: usize = 200;
 
-/// What follows from an answer.
+/// The state of an operation after a verb call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The operation is done.
     Done,
-    /// Call again after this time.
+    /// Call the verb again after this delay.
     Again(Duration),
     /// The operation failed.
     Failed,
 }
 
-/// Why a request is refused; nothing was done.
+/// Why an operation request was rejected. A rejected request has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The id breaks the rules.
-    #[error("the id must have 1 to {MAX_ID} characters of A-Z a-z 0-9 . _ / -")]
+    /// The operation ID is empty, too long or contains an invalid character.
+    #[error("the operation id must have 1 to {MAX_ID} characters from A-Z a-z 0-9 . _ / -")]
     Id,
-    /// An operator that is no longer the leader.
+    /// The request comes from an operator that is no longer the leader.
     #[error("the operator's epoch {given} is older than {seen}, which this agent has seen")]
     OldEpoch {
-        /// Epoch given.
+        /// The operator epoch in the request.
         given: u64,
-        /// Highest epoch seen.
+        /// The highest operator epoch that this agent has seen.
         seen: u64,
     },
-    /// The operator decided on a view that is not here yet.
-    #[error("the operation was decided on view {given}, this \
-             agent holds {}", held.map_or("none".to_owned(), |held| held.to_string()))]
+    /// The request depends on a view that this agent has not received yet.
+    #[error("the operation requires view {given}, but this \
+        agent has {}", held.map_or("none".to_owned(), |held| held.to_string()))]
     ViewNotSeen {
-        /// Generation given.
+        /// The view generation in the request.
         given: u64,
-        /// Generation held.
+        /// Generation of the stored view.
         held: Option<u64>,
     },
-    /// The container ends.
-    #[error("this agent is about to end; ask its successor")]
+    /// The container is terminating.
+    #[error("this agent is shutting down; retry after it has restarted")]
     Leaving,
 }
 
-/// Checks a request against the highest epoch seen and the generation of the view held.
+/// Checks a request against the highest operator epoch seen and the stored view's generation.
+///
+/// # Errors
+///
+/// Fails if the ID is invalid, the operator epoch is stale, or the required view has not arrived.
 pub fn check(
     request: &OperationRequest,
     seen_epoch: u64,
@@ -85,29 +89,31 @@ pub fn check(
 /// The calls of an operation's verb so far.
 #[derive(Clone, Copy, Debug)]
 pub struct Calls {
-    /// How many.
+    /// Number of calls.
     pub attempts: u32,
-    /// How many of them ended in *unknown*.
+    /// Number of calls that ended in *unknown*.
     pub unknowns: u32,
-    /// For a long verb, the seconds since the first.
+    /// Seconds since the first call of a long verb. `None` for a short verb.
     pub long: Option<i64>,
 }
 
-/// What follows from the answer of the last call.
+/// Decides from the last call's exit code whether the operation is done, is retried or has failed.
 pub fn judge(exit: Exit, retry: Option<&Retry>, calls: Calls) -> Verdict {
     match exit {
         Exit::Done => Verdict::Done,
         Exit::Pending | Exit::Later | Exit::Busy | Exit::EngineState => {
-            let is_over = calls.long.map_or(calls.attempts >= SHORT_CALLS, |seconds| {
-                seconds > LONG_SECONDS
-            });
-            if is_over {
+            let is_exhausted = calls
+                .long
+                .map_or(calls.attempts >= MAX_SHORT_CALLS, |seconds| {
+                    seconds > MAX_LONG_SECONDS
+                });
+            if is_exhausted {
                 return Verdict::Failed;
             }
-            let asked = retry.map(|retry| Duration::from_secs(retry.after_seconds.into()));
-            Verdict::Again(asked.unwrap_or(PENDING))
+            let requested = retry.map(|retry| Duration::from_secs(retry.after_seconds.into()));
+            Verdict::Again(requested.unwrap_or(DEFAULT_RETRY_DELAY))
         }
-        Exit::Unknown if calls.unknowns >= UNKNOWN_CALLS => Verdict::Failed,
+        Exit::Unknown if calls.unknowns >= MAX_UNKNOWN_CALLS => Verdict::Failed,
         Exit::Unknown => Verdict::Again(back_off(calls.unknowns.saturating_sub(1))),
         Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict | Exit::Failed => {
             Verdict::Failed
@@ -121,7 +127,7 @@ mod tests {
     use backlot_standard::result::RetryNeed;
 
     #[test]
-    fn answers_end_an_operation_or_ask_for_another_call() {
+    fn exit_codes_finish_or_retry_an_operation() {
         let again = |seconds| Verdict::Again(Duration::from_secs(seconds));
         let calls = |attempts, unknowns, long| Calls {
             attempts,
@@ -142,11 +148,11 @@ mod tests {
             after_seconds: 30,
             need: RetryNeed::Settle,
         };
-        let asked = judge(Exit::Pending, Some(&retry), calls(1, 0, None));
-        assert_eq!(asked, again(30));
+        let requested = judge(Exit::Pending, Some(&retry), calls(1, 0, None));
+        assert_eq!(requested, again(30));
         // A long verb may take many calls, but not more than a day.
         assert_eq!(long(5000, 100), again(2));
-        assert_eq!(long(9, LONG_SECONDS + 1), Verdict::Failed);
+        assert_eq!(long(9, MAX_LONG_SECONDS + 1), Verdict::Failed);
         assert_eq!(short(Exit::Unknown, 1, 1), again(1));
         assert_eq!(short(Exit::Unknown, 4, 4), again(8));
         assert_eq!(short(Exit::Unknown, 5, 5), Verdict::Failed);

@@ -1,4 +1,4 @@
-//! The seed of a link in the lifecycle.
+//! Lifecycle tests for seeding a member from the peer of a link.
 
 use super::*;
 
@@ -26,9 +26,9 @@ fn a_seed_replaces_only_own_data_and_only_of_a_stopped_engine() {
             with(|it| it.data = Some(DataState::Existing)),
             "seed",
         ),
-        ("all do it", with(|it| it.awaits_seeds = true), "seed"),
+        ("all seeding", with(|it| it.awaits_seeds = true), "seed"),
         (
-            "others still do it",
+            "other members still seeding",
             with(|it| (it.needs_seed, it.awaits_seeds) = (false, true)),
             "rest",
         ),
@@ -38,6 +38,6 @@ fn a_seed_replaces_only_own_data_and_only_of_a_stopped_engine() {
             with(|it| it.pause = Some(Duration::from_secs(1))),
             "pause",
         ),
-        ("another's volume", on_foreign, "blocked ForeignVolume"),
+        ("foreign volume", on_foreign, "blocked ForeignVolume"),
     ]);
 }

@@ -1,56 +1,62 @@
-//! Which cluster view a member takes.
+//! Decides whether a member accepts a cluster view (SPEC.md, appendix A).
 //!
-//! Invariant: what is held belongs to this cluster, and is never older than what was held before,
-//! neither by generation nor by the operator's epoch.
+//! Invariant: the stored view belongs to this cluster, and neither its generation nor its operator
+//! epoch ever decreases.
 
 use backlot_standard::link::LinkView;
 use backlot_standard::view::ClusterView;
 
-/// Why a view is refused.
+/// Why a view was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The signature is not by the cluster's CA.
-    #[error("the view's signature is not by this cluster's CA")]
+    /// The view was not signed by the cluster's CA.
+    #[error("the view's signature does not match this cluster's CA")]
     Signature,
-    /// It is for another cluster.
-    #[error("the view is of cluster {theirs}, this member belongs to {ours}")]
+    /// The view is for another cluster.
+    #[error("the view is for cluster {theirs}, but this member belongs to {ours}")]
     Cluster {
-        /// Cluster of the view.
+        /// The cluster UID in the view.
         theirs: String,
-        /// Cluster of this member.
+        /// This member's cluster UID.
         ours: String,
     },
-    /// It is for a Database in another namespace.
+    /// The view is for a Database in another namespace.
     #[error("the view is for namespace {0}, but this member runs in another namespace")]
     Namespace(String),
-    /// It cannot be read.
+    /// The view cannot be parsed.
     #[error("the view cannot be read: {0}")]
     Unreadable(String),
-    /// It is older than the one held.
+    /// The view is older than the stored view.
     #[error("the view's generation {given} is older than {held}, which this agent holds")]
     Older {
-        /// Generation given.
+        /// Generation of the received view.
         given: u64,
-        /// Generation held.
+        /// Generation of the stored view.
         held: u64,
     },
-    /// It is by an operator that is no longer the leader.
+    /// The view comes from an operator that is no longer the leader.
     #[error("the view's epoch {given} is older than {seen}, which this agent has seen")]
     OldEpoch {
-        /// Epoch given.
+        /// The operator epoch in the view.
         given: u64,
-        /// Highest epoch seen.
+        /// The highest operator epoch that this agent has seen.
         seen: u64,
     },
-    /// It knows less of the link than the one held.
-    #[error("it is behind epoch {0} of the link; the Secret was lost or restored (docs/links.md)")]
+    /// The view's link state is older than the stored link state, which has this epoch.
+    #[error(
+        "the view is behind epoch {0} of the link; the Secret was lost or restored (docs/links.md)"
+    )]
     OldLink(u64),
-    /// Same generation as the one held, different content.
-    #[error("another view of the same generation {0} is held")]
+    /// The view has the same generation as the stored view, but different content.
+    #[error("this agent has a different view with the same generation {0}")]
     Different(u64),
 }
 
-/// Reads a view of this cluster.
+/// Parses a view from JSON.
+///
+/// # Errors
+///
+/// Fails if the payload is malformed or the view is for another cluster.
 pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     let view: ClusterView =
         serde_json::from_str(payload).map_err(|error| Refusal::Unreadable(error.to_string()))?;
@@ -63,8 +69,12 @@ pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     Ok(view)
 }
 
-/// Refuses a view of another namespace. A restored copy has the keys and the cluster UID of the original, but must
-/// never use the original's addresses.
+/// Checks the view's namespace. A restored copy has the keys and the cluster UID of the original,
+/// but must never use the original's addresses.
+///
+/// # Errors
+///
+/// Fails if both namespaces are known and they differ.
 pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refusal> {
     match (&view.namespace, own) {
         (Some(theirs), Some(own)) if theirs != own => Err(Refusal::Namespace(theirs.clone())),
@@ -72,14 +82,21 @@ pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refu
     }
 }
 
-/// Whether what a view says of the link may replace what is held. An operator whose objects were restored from a backup gives
-/// new numbers to old decisions.
+/// Whether the link state `new` may replace the stored state. The view's generation does not show
+/// this: an operator whose objects were restored from a backup sends old state in new generations.
 pub fn may_follow(new: Option<&LinkView>, held: &LinkView) -> bool {
-    let age = |it: &LinkView| (it.serial, it.link.epoch);
-    new.map_or(held.link.role.stands_alone(), |new| age(new) >= age(held))
+    let version = |it: &LinkView| (it.serial, it.link.epoch);
+    new.map_or(held.link.role.stands_alone(), |new| {
+        version(new) >= version(held)
+    })
 }
 
-/// Compares a view with the one held and the highest epoch seen.
+/// Checks that `new` may replace the stored view.
+///
+/// # Errors
+///
+/// Fails if the operator epoch, link state or generation of `new` is stale, or if `new` reuses a
+/// generation with different content.
 pub fn compare(
     new: &ClusterView,
     held: Option<&ClusterView>,
@@ -122,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_clusters_own_newer_views_are_held() {
+    fn only_newer_views_of_the_same_cluster_are_accepted() {
         let held = view("uid", 5, 3, "n").unwrap();
         let cases = [
             ("newer", (6, 3, "n"), Ok(())),

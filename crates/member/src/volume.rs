@@ -1,10 +1,10 @@
-//! Whose volume it is: what follows from its identity stamp.
+//! Determines the owner of a volume from its identity stamp (ADR 7).
 //!
-//! Invariant: a volume is this member's only by a stamp that says so.
+//! Invariant: a volume belongs to this member only if its stamp names this member.
 
 use serde::{Deserialize, Serialize};
 
-/// What the stamp says.
+/// The identity that is stored on a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Stamp {
@@ -16,30 +16,30 @@ pub struct Stamp {
     pub incarnation: String,
 }
 
-/// The volume as found.
+/// The ownership state of a member's volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
     /// No volume: the member is stateless. The agent's state is on tmpfs.
     None,
-    /// Stamped as this member's.
+    /// The volume's stamp names this member.
     Ours {
         /// Identity of the volume.
         incarnation: String,
     },
-    /// Somebody else's, or not empty and without a stamp.
+    /// The volume belongs to another member, or has data but no stamp.
     Foreign {
-        /// What was found.
+        /// Describes why the volume is foreign.
         message: String,
     },
-    /// Cannot be read or written.
+    /// The volume cannot be read or written.
     Unusable {
-        /// Why.
+        /// Describes the error.
         message: String,
     },
 }
 
 impl Volume {
-    /// A volume with a stamp, as this member sees it.
+    /// Classifies a volume by comparing its stamp with this member's identity.
     pub fn stamped(stamp: Stamp, cluster_uid: &str, member: &str) -> Self {
         if stamp.cluster_uid == cluster_uid && stamp.member == member {
             return Self::Ours {
@@ -47,13 +47,13 @@ impl Volume {
             };
         }
         let message = format!(
-            "the volume belongs to member {} of cluster {}, this is {member} of {cluster_uid}",
+            "the volume belongs to member {} of cluster {}, but this is {member} of {cluster_uid}",
             stamp.member, stamp.cluster_uid
         );
         Self::Foreign { message }
     }
 
-    /// A volume without a stamp that holds this file.
+    /// Returns the state of a volume that contains `file` but no stamp.
     pub fn unstamped(file: &str) -> Self {
         let message = format!(
             "the volume has no identity stamp but holds `{file}`; give the member an empty volume, \
@@ -62,16 +62,17 @@ impl Volume {
         Self::Foreign { message }
     }
 
-    /// A volume from another namespace, of an engine that is not relocatable.
+    /// Returns the state of a volume copied from `namespace`, for an engine that is not
+    /// relocatable.
     pub fn copied_from(namespace: &str) -> Self {
         let message = format!(
             "the volume was copied from namespace {namespace}, and this engine could connect to the original \
-             members by addresses stored in its data. Restore a Backup with spec.restoreFrom instead"
+             members by addresses stored in its data. Restore a backup with spec.restoreFrom instead"
         );
         Self::Foreign { message }
     }
 
-    /// Whether what the agent stored on it may be gone on with.
+    /// Whether the agent may use the state that is stored on this volume.
     pub fn is_own(&self) -> bool {
         matches!(self, Self::None | Self::Ours { .. })
     }

@@ -82,13 +82,21 @@ impl Connection {
 pub struct SocketTable(Socket);
 
 impl SocketTable {
-    /// Moves the calling thread into the namespace. Fails without `CAP_SYS_ADMIN`.
+    /// Moves the calling thread into the network namespace and opens its socket table.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_SYS_ADMIN`, or if the namespace or a netlink socket cannot be opened.
     pub fn enter(namespace: &Path) -> Result<Self> {
         setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
         Ok(Self(Socket::new(NETLINK_SOCK_DIAG)?))
     }
 
-    /// The connections of both address families.
+    /// Lists the IPv4 and IPv6 connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a netlink request fails.
     pub fn connections(&self) -> Result<Vec<Connection>> {
         let list = |any| self.request(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, any);
         let mut connections = list(SocketId::new_v4())?;
@@ -96,7 +104,11 @@ impl SocketTable {
         Ok(connections)
     }
 
-    /// The socket's owner receives `ECONNABORTED`. Fails without `CAP_NET_ADMIN`.
+    /// Aborts a connection. The socket's owner receives `ECONNABORTED`.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_NET_ADMIN` or kernel support. An already closed socket is not an error.
     pub fn abort(&self, connection: &Connection) -> Result<()> {
         self.request(SOCK_DESTROY, NLM_F_ACK, connection.id.clone())
             .map(drop)
@@ -152,6 +164,10 @@ impl SocketTable {
 }
 
 /// Aborts a loopback connection of this process, to prove that the kernel supports and permits it.
+///
+/// # Errors
+///
+/// Fails if the test connection cannot be opened, listed or aborted.
 pub fn self_test(namespace: &Path) -> Result<()> {
     let table = SocketTable::enter(namespace)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

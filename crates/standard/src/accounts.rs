@@ -1,33 +1,34 @@
-//! Accounts of applications and people: what an image offers, is told, and confirms (SPEC §5.8).
+//! Database accounts: manifest declarations, verb input and member status (SPEC.md §5.8).
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An account's passwords are the files `a` and `b` in the directory of this name and its own, below `$DB_SECRETS`.
+/// Prefix of an account's directory under `$DB_SECRETS`. The directory `account.<username>`
+/// contains the password files `a` and `b`.
 pub const DIRECTORY_PREFIX: &str = "account.";
 
-/// What accounts of a type can be.
+/// The account features that an image supports (SPEC.md §5.8).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Accounts {
-    /// How two passwords hold side by side.
+    /// How two passwords stay valid at the same time during a rotation.
     pub overlap: Overlap,
-    /// What can be granted.
+    /// The kinds of objects on which access can be granted.
     pub grants: Vec<GrantKind>,
-    /// Names that the engine or the image uses.
+    /// Usernames reserved for the engine or the image.
     #[serde(default)]
     pub reserved: Vec<String>,
 }
 
-/// How two passwords hold side by side.
+/// How two passwords stay valid at the same time during a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Overlap {
-    /// One user has both.
+    /// The engine accepts two passwords for one user.
     Native,
-    /// Each has a user of its own, `NAME_a` and `NAME_b`, who acts as `NAME`.
+    /// Each password has its own login, `NAME_a` or `NAME_b`. Both logins act as `NAME`.
     TwinUser,
 }
 
@@ -35,56 +36,57 @@ pub enum Overlap {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GrantKind {
-    /// The engine's word for it. The first grant of the kind `database` is `{database}` in the account's binding.
+    /// The engine's name for this kind of object. The first grant of the kind `database` fills
+    /// `{database}` in the account's binding.
     pub kind: String,
-    /// The access that there is.
+    /// The access levels that can be granted.
     pub access: Vec<Access>,
-    /// Whether grants name patterns with `*`, and not single objects.
+    /// Whether a grant's name is a pattern that may contain `*`, instead of a single object.
     #[serde(default)]
     pub patterns: bool,
-    /// One sentence for people.
+    /// A one-sentence description for users.
     pub description: String,
-    /// The name that the image's workload needs a grant for, if it needs one of this kind.
+    /// Name of the object of this kind that the image's test workload needs access to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
 }
 
-/// What an account may do with an object; each includes those before it.
+/// The level of access to an object. Each level includes the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Access {
-    /// Read its data.
+    /// Read the object's data.
     Read,
-    /// Change its data.
+    /// Read and modify the object's data.
     Write,
-    /// It is the account's own, and is made if it is not there.
+    /// Own the object. The object is created if it does not exist.
     Own,
 }
 
 /// Access to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
-    /// Kind of the object, in the type's own terms: kubectl backlot explain TYPE.
+    /// Kind of the object. To list the supported kinds, run `kubectl backlot explain TYPE`.
     #[schemars(length(min = 1, max = 32))]
     pub kind: String,
-    /// Its name, or a pattern where the kind takes one.
+    /// Name of the object, or a pattern if the kind supports patterns.
     #[schemars(length(min = 1, max = 128))]
     pub name: String,
-    /// What the account may do with it.
+    /// The account's level of access to the object.
     pub access: Access,
 }
 
-/// An account as members are told of it.
+/// The desired state of an account, as sent to members (SPEC.md §5.8).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Account {
-    /// Name in the engine; see [`is_identifier`].
+    /// Username in the engine: a lowercase letter, then up to 39 lowercase letters, digits or `_`.
     pub username: String,
-    /// All that it may do.
+    /// The complete list of grants. Any other access is revoked.
     pub grants: Vec<Grant>,
-    /// Whether a person has deleted it.
+    /// Whether a user has deleted the account, so that it must be dropped from the engine.
     #[serde(default)]
     pub drop: bool,
-    /// Changes with all of this, and with its passwords.
+    /// A digest that changes whenever the other fields or the account's passwords change.
     pub digest: String,
 }
 
@@ -94,83 +96,87 @@ pub struct Account {
 pub struct AccountOutput {
     /// Open sessions keep revoked access until this member's engine restarts. Since 0.12.
     pub restart_required: bool,
-    /// Accounts that are not as wanted, by username: why, and what to do.
+    /// Accounts that could not be applied. Maps each username to the cause and the next step.
     pub refused: BTreeMap<String, String>,
 }
 
-/// What a member has done about accounts.
+/// The result of a member's last `account` call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AppliedAccounts {
-    /// Whether it took writes then.
+    /// Whether the member accepted writes at the time of the call.
     pub writable: bool,
     /// [`Account::digest`] by username.
     pub digests: BTreeMap<String, String>,
-    /// Those of them that are not as wanted, and why.
+    /// Accounts that could not be applied. Maps each username to the cause.
     pub refused: BTreeMap<String, String>,
-    /// Why the call failed as a whole; then nothing is known of any account.
+    /// The error, if the whole call failed. The state of every account is then unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// Whether a name needs quotes in no engine: a lower case letter, then at most 39 of them, digits and `_`.
+/// Whether `name` is a portable identifier: a lowercase letter, then up to 39 lowercase letters,
+/// digits or `_`.
 pub fn is_identifier(name: &str) -> bool {
-    let fits = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '_';
+    let is_valid_char = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '_';
     name.len() <= 40
         && name.starts_with(|it: char| it.is_ascii_lowercase())
-        && name.chars().all(fits)
+        && name.chars().all(is_valid_char)
 }
 
 impl Accounts {
-    /// Whether an account may have this name.
+    /// Checks that `name` can be used as an account's username.
     ///
     /// # Errors
-    /// Why not, and what to do.
+    /// The name is not a valid identifier, is reserved, or has the suffix of a twin login.
     pub fn check_username(&self, name: &str) -> Result<(), String> {
         let is_twin = matches!(name.rsplit_once('_'), Some((_, "a" | "b")));
         if !is_identifier(name) {
             Err(format!(
-                "`{name}` is not a letter and at most 39 of a-z, 0-9 and _"
+                "`{name}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _"
             ))
         } else if self.reserved.iter().any(|known| known == name) {
             Err(format!(
-                "`{name}` is one of the type's own users. Choose another name"
+                "`{name}` is reserved by this database type. Choose another name"
             ))
         } else if self.overlap == Overlap::TwinUser && is_twin {
             Err(format!(
-                "`{name}` ends like the logins of another account. Choose another name"
+                "`{name}` ends in _a or _b, which are reserved for password rotation. Choose \
+                 another name"
             ))
         } else {
             Ok(())
         }
     }
 
-    /// Whether there is such a grant.
+    /// Checks that the image supports `grant`.
     ///
     /// # Errors
-    /// The grant's field, why not, and what there is.
+    /// The kind or access level is unsupported, or the name is invalid. The message starts with the
+    /// field's name and lists the valid values.
     pub fn check_grant(&self, grant: &Grant) -> Result<(), String> {
         let Grant { kind, name, access } = grant;
-        let Some(offered) = self.grants.iter().find(|known| known.kind == *kind) else {
+        let Some(supported) = self.grants.iter().find(|known| known.kind == *kind) else {
             let kinds: Vec<_> = self.grants.iter().map(|known| &*known.kind).collect();
             return Err(format!(
-                "kind: there is no `{kind}`; use {}",
+                "kind: `{kind}` is not supported; use {}",
                 kinds.join(" or ")
             ));
         };
-        let is_part = |it: char| it.is_ascii_alphanumeric() || "_.:/-*".contains(it);
-        if !offered.access.contains(access) {
+        let is_pattern_char = |it: char| it.is_ascii_alphanumeric() || "_.:/-*".contains(it);
+        if !supported.access.contains(access) {
             Err(format!(
-                "access: there is no {access:?} of {kind}; use one of {:?}",
-                offered.access
+                "access: {access:?} is not supported for {kind}; use one of {:?}",
+                supported.access
             ))
-        } else if offered.patterns && !name.chars().all(is_part) {
+        } else if supported.patterns && !name.chars().all(is_pattern_char) {
             Err(format!(
-                "name: `{name}` may have letters, digits and _ . : / - * only"
+                "name: `{name}` may contain only letters, digits and _ . : / - *"
             ))
-        } else if !offered.patterns && !is_identifier(name) {
+        } else if !supported.patterns && !is_identifier(name) {
             Err(format!(
-                "name: `{name}` is not a letter and at most 39 of a-z, 0-9 and _"
+                "name: `{name}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and \
+                 _"
             ))
         } else {
             Ok(())

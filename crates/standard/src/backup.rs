@@ -1,5 +1,5 @@
-//! Backups: what an image declares and answers (SPEC §5.6), and what mover and agent tell each other
-//! (appendix A).
+//! Backups: manifest declarations and verb outputs (SPEC.md §5.6), and the protocol between the
+//! mover and the agent (appendix A).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,9 +9,9 @@ use crate::result::Exit;
 use crate::segment_names::SegmentNames;
 pub use crate::segment_names::is_segment_name;
 
-/// Paths of the verbs that a mover calls begin so; the verb's name follows.
+/// HTTP path prefix of the verbs that a mover calls. The verb's name is appended.
 pub const DATA_PATH: &str = "/v1/data/";
-/// Path of a member's spool; that of a segment has `/` and its name after it.
+/// HTTP path of a member's log spool. A segment's path is `/v1/log/<name>`.
 pub const LOG_PATH: &str = "/v1/log";
 /// Path at which the archiver waits for a member's [`LogTail`] and acknowledges it. Since 0.12.
 pub const LOG_TAIL_PATH: &str = "/v1/log-tail";
@@ -19,39 +19,42 @@ pub const LOG_TAIL_PATH: &str = "/v1/log-tail";
 pub const PARAMS_HEADER: &str = "backlot-params";
 /// Trailer of a backup's stream: its [`Report`] as JSON in base64.
 pub const REPORT_TRAILER: &str = "backlot-report";
-/// Largest segment of a log, in bytes: a mover holds one in memory.
+/// Maximum size of a log segment, in bytes. A mover buffers a whole segment in memory.
 pub const SEGMENT_BYTES: usize = 64 << 20;
-/// Most shares of a set.
+/// Maximum number of shares in a backup set.
 pub const MOST_SHARES: usize = 64;
 
-/// How an image's data is backed up.
+/// How an image's data is backed up and restored (SPEC.md §5.6).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// Ways to make a backup. The first is used; `restore` reads what any of them wrote.
+    /// Backup methods. New backups use the first method, and `restore` must support all of them.
     pub methods: Vec<Method>,
-    /// When a backup is given to a new cluster.
+    /// The phase in which a new cluster receives the backup.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restore_phase: RestorePhase,
-    /// Volume space that the founder needs for a restore, as a multiple of the backup's size; 1 when absent.
+    /// Volume space that the bootstrap member needs for a restore, as a multiple of the backup's
+    /// size. Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub restore_space_factor: Option<u8>,
-    /// Whether running clients must be restarted after an in-place restore, because they remember the cluster's
-    /// identity or a counter that the restore sets back. Since 0.12.
+    /// Whether running clients must be restarted after an in-place restore, because they remember
+    /// the cluster's identity or a counter that the restore sets back. Since 0.12.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restore_needs_client_restart: bool,
-    /// Whether a copy of the leader's volume, as a power failure leaves it, can be restored.
+    /// Whether a crash-consistent snapshot of the leader's volume can be restored.
     #[serde(default, skip_serializing_if = "is_default")]
     pub volume_snapshots: bool,
-    /// Directory on a volume into which the engine puts its log while the directory exists; absent
-    /// where there is no restore to a point in time.
+    /// Directory on a volume where the engine writes finished log segments, as long as the
+    /// directory exists. Absent if the image does not support point-in-time recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spool: Option<String>,
-    /// How the segments in the spool are numbered, so that gaps are detected before a restore. Since 0.12.
+    /// How the segments in the spool are numbered, so that gaps are detected before a restore.
+    /// Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segment_names: Option<SegmentNames>,
-    /// Language of the masks that `restore` applies, e.g. `SQL`; absent where it applies none.
+    /// Language of the masking scripts that `restore` applies, such as `SQL`. Absent if `restore`
+    /// does not support masking.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub masks: Option<String>,
 }
@@ -60,14 +63,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// When a backup is given to a new cluster.
+/// The phase in which a new cluster receives the backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RestorePhase {
-    /// Before it is founded, to its founder.
+    /// The bootstrap member restores the backup before the cluster is bootstrapped.
     #[default]
     Founding,
-    /// When all its members run.
+    /// The backup is restored once all members are running.
     Running,
 }
 
@@ -75,54 +78,54 @@ pub enum RestorePhase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Scope {
-    /// One, with all data.
+    /// A single stream contains all data.
     #[default]
     Cluster,
-    /// A set: each of several members gives a share.
+    /// The backup is a set of streams: several members each write one share of the data.
     Member,
 }
 
-/// A way to write all data of a cluster.
+/// A method of taking a full backup of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Method {
-    /// Name; `restore` is told it.
+    /// Name of the method, passed to `backup` and `restore` as `params.method`.
     pub name: String,
-    /// How many streams it has.
+    /// Whether the backup is a single stream or a set of streams.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scope: Scope,
-    /// Who is asked.
+    /// The member that takes the backup.
     #[serde(default)]
     pub from: Source,
-    /// Of which moment the data is.
+    /// The consistency guarantee of the backup.
     pub consistency: Consistency,
-    /// Whether credentials, or what proves them, are in the stream.
+    /// Whether the backup contains credentials or their hashes.
     #[serde(default)]
     pub contains_secrets: bool,
 }
 
-/// Which member makes a backup.
+/// The member that takes a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
-    /// One that does not lead, if there is any that is ready.
+    /// A follower, if one is ready.
     #[default]
     Follower,
     /// The leader.
     Leader,
 }
 
-/// Of which moment the data of a backup is.
+/// The consistency guarantee of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Consistency {
-    /// All is of one moment.
+    /// All data is from a single point in time.
     Exact,
-    /// Each shard, partition or index is of one moment.
+    /// Each shard, partition or index is from its own point in time.
     PerShard,
-    /// What each member had is of one moment.
+    /// Each member's data is from its own point in time.
     PerMember,
-    /// Some of what there was, of no one moment.
+    /// The backup may be incomplete and does not represent any point in time.
     Sample,
 }
 
@@ -130,16 +133,18 @@ pub enum Consistency {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupOutput {
-    /// Where in the engine's history the data is, for people; at most 64 characters.
+    /// Human-readable position of the backup in the engine's history. At most 64 characters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// While there is a spool: no segment whose name sorts before this one is needed to go on from the backup.
+    /// The first log segment needed to roll the backup forward. Segments whose names sort earlier
+    /// are not needed. Set only if the spool exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
     /// Replaces `backup.segmentNames.rollover` where that depends on the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_rollover: Option<u64>,
-    /// With `logFrom`: identifies the end of the backup in the engine's history, for `rotate-log`. Since 0.12.
+    /// With `logFrom`: identifies the end of the backup in the engine's history, for `rotate-log`.
+    /// Since 0.12.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
 }
@@ -148,9 +153,10 @@ pub struct BackupOutput {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetOutput {
-    /// Into how many shares the data is cut.
+    /// Number of shares into which the data is split.
     pub shares: usize,
-    /// What the other parts are told: at most 512 letters, digits and `-._`.
+    /// Opaque value passed to the `share` and `commit` calls: at most 512 letters, digits and
+    /// `-._`.
     #[serde(default)]
     pub set: String,
 }
@@ -159,12 +165,14 @@ pub struct SetOutput {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RotateLogOutput {
-    /// Every write that was confirmed before the call is in this segment or in one before it.
+    /// Name of a segment. Every write acknowledged before the call is in this or an earlier
+    /// segment.
     pub segment: String,
     /// Identifies the start of the leader's timeline in the engine's history. Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
-    /// Names in the spool that do not sort before this one belong to the leader's timeline. Since 0.12.
+    /// Names in the spool that do not sort before this one belong to the leader's timeline. Since
+    /// 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline_from: Option<String>,
     /// Whether the leader's history lacks one of `params.lineages`. Since 0.12.
@@ -172,27 +180,27 @@ pub struct RotateLogOutput {
     pub diverged: bool,
 }
 
-/// How a verb that a mover called has ended.
+/// The outcome of a verb that a mover called.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// Meaning of its exit code.
+    /// Meaning of the verb's exit code.
     pub exit: Exit,
-    /// Its output.
+    /// The verb's output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output: Option<Value>,
-    /// Why it is not done.
+    /// The reason if the verb did not succeed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// A member's part in the archive of the log. It is no gauge: it changes when `state` does.
+/// A member's log archiving status. It changes only when `state` does, not with every segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LogStatus {
-    /// Unix seconds since which the engine puts its log into the spool.
+    /// When the engine began to spool its log, in Unix seconds.
     pub since: i64,
-    /// How far the store has it.
+    /// Whether the archive in the backup store is up to date.
     pub state: LogState,
 }
 
@@ -200,7 +208,8 @@ pub struct LogStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogTail {
-    /// Unix seconds until which all writes were spooled. Only a leader that shut down cleanly reports it.
+    /// Unix seconds until which all writes were spooled. Only a leader that shut down cleanly
+    /// reports it.
     pub complete_until: Option<i64>,
 }
 
@@ -236,14 +245,14 @@ pub struct ArchiveProblem {
     pub message: String,
 }
 
-/// How far a store has a log.
+/// Whether the log archive in the backup store is up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LogState {
-    /// No mover has said anything yet.
+    /// No mover has reported progress yet.
     New,
-    /// All but the last minutes.
+    /// The archive lags by at most a few minutes.
     Current,
-    /// Up to these Unix seconds.
+    /// The archive is complete only up to this time, in Unix seconds.
     Behind(i64),
 }

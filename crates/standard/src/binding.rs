@@ -1,4 +1,4 @@
-//! Credentials of a cluster, and how applications connect with them (SPEC §3).
+//! Credentials of a cluster, and how applications connect with them (SPEC.md §3).
 
 use std::collections::BTreeMap;
 
@@ -24,12 +24,12 @@ pub const MEMBER_PLACEHOLDERS: &[&str] = &["username", "password", "database", "
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretSpec {
-    /// Name: lower case letters, digits, dashes.
+    /// Name of the secret: lowercase letters, digits and dashes.
     pub name: String,
-    /// How its value is made.
+    /// How the value is generated.
     #[serde(default)]
     pub generate: Generate,
-    /// How it is replaced while the engine runs; it never is when absent.
+    /// How the secret is rotated while the engine runs. If absent, the secret is never rotated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<crate::rotation::Method>,
 }
@@ -38,9 +38,9 @@ pub struct SecretSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Generate {
-    /// What it looks like. A secret that exists is never made anew, so this holds for new clusters.
+    /// Format of the value. Changing the format does not regenerate existing secrets.
     pub format: SecretFormat,
-    /// Characters of an `alphanumeric` one, 16 to 128.
+    /// Number of characters in an `alphanumeric` secret, from 16 to 128.
     #[schemars(range(min = 16, max = 128))]
     pub length: u32,
 }
@@ -54,28 +54,28 @@ impl Default for Generate {
     }
 }
 
-/// What a generated secret looks like.
+/// The format of a generated secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum SecretFormat {
     /// `length` characters of `A-Z a-z 0-9`.
     #[default]
     Alphanumeric,
-    /// A random UUID (version 4) in lower case, for engines that take no other token.
+    /// A random lowercase UUID (version 4), for engines that require this token format.
     Uuid,
 }
 
 /// How applications connect: the source of the binding Secret (Service Binding specification,
 /// "Well-known Secret Entries").
 ///
-/// `uri` and `extra` may hold [`PLACEHOLDERS`] in braces (SPEC §3).
+/// `uri` and `extra` may hold [`PLACEHOLDERS`] in braces (SPEC.md §3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Binding {
     /// Value of the key `type`, e.g. `acme`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Component that applications connect to; the first when absent.
+    /// Component that applications connect to. Defaults to the first component.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<String>,
     /// Name of the port that applications use.
@@ -83,7 +83,7 @@ pub struct Binding {
     /// User name, when the engine has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
-    /// Name of the secret that is the password.
+    /// Name of the secret that contains the password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret: Option<String>,
     /// Name of the database, when the engine has databases.
@@ -91,52 +91,55 @@ pub struct Binding {
     pub database: Option<String>,
     /// Connection URI with placeholders.
     pub uri: String,
-    /// One member as it stands in a list of them, with placeholders: `{members}` is the list, with
-    /// commas. For clients that want credentials or a scheme at each host.
+    /// Template for one entry of the comma-separated list `{members}`. Use it for clients that need
+    /// credentials or a scheme for each host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// More keys with placeholders, e.g. the list of all members with the settings that make
-    /// failover quick.
+    /// Additional binding keys, whose values may contain placeholders. An example is a list of all
+    /// members with client options for fast failover.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
-    /// Program and arguments of the engine's own shell, which connects by the binding in `/bindings/db`.
+    /// Command line of the engine's interactive client, which uses the binding in `/bindings/db`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
 }
 
-/// What an engine tells its clients of where the members are. It decides how clients outside Kubernetes get in (SPEC §5.9).
+/// How the engine announces its members to clients. This determines how clients outside Kubernetes
+/// can connect (SPEC.md §5.9).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Discovery {
-    /// What it tells.
+    /// The kind of member address that the engine announces.
     pub by: Told,
-    /// With `advertised`: name of the port on which it tells that.
+    /// With `advertised`: name of the port on which the engine announces those addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<String>,
-    /// With `advertised`: it tells that only to clients that use TLS.
+    /// With `advertised`: whether the engine announces those addresses only to TLS clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_tls: bool,
 }
 
-/// What of a member clients are told.
+/// The kind of member address that an engine announces to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Told {
-    /// Its `name`, which only those inside can resolve.
+    /// The member's DNS `name`, which resolves only inside Kubernetes.
     Name,
-    /// Its `address`.
+    /// The member's IP `address`.
     Address,
-    /// Its `advertised` host and port.
+    /// The member's `advertised` host and port.
     Advertised,
 }
 
-/// The `{word}`s of a template that are none of `known`. Braces around anything but letters, digits,
-/// `-` and `_` are text, such as those of a block in a configuration file.
+/// Returns the `{placeholder}` names in `template` that are not in `known`.
+///
+/// Braces around anything but letters, digits, `-` and `_` are literal text, such as a block in a
+/// configuration file.
 pub fn unknown_placeholders<'a>(template: &'a str, known: &[&str]) -> Vec<&'a str> {
-    let is_part = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
+    let is_name_char = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
     let words = template.split('{').skip(1).filter_map(|rest| {
         let (word, _) = rest.split_once('}')?;
-        (!word.is_empty() && word.chars().all(is_part)).then_some(word)
+        (!word.is_empty() && word.chars().all(is_name_char)).then_some(word)
     });
     words.filter(|word| !known.contains(word)).collect()
 }

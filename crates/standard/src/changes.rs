@@ -1,75 +1,75 @@
-//! What a manifest says about changes of a cluster that runs: other versions, more CPU and memory, and maintenance
-//! (SPEC §5.5).
+//! Manifest declarations for upgrades, in-place resizing and maintenance tasks (SPEC.md §5.5).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// From which other release lines members take up this image, one at a time. Patch levels need no declaration.
+/// The supported rolling upgrades from other release lines to this image (SPEC.md §5.5). Patch
+/// upgrades need no declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Upgrade {
-    /// The ways here.
+    /// The supported upgrade paths.
     pub ranges: Vec<UpgradeRange>,
-    /// Components in the order in which they go; others follow in the manifest's order.
+    /// The order in which components are upgraded. Unlisted components follow in manifest order.
     pub order: Vec<String>,
-    /// What must not happen until the upgrade has ended.
+    /// Changes that are blocked until the upgrade has finished.
     pub forbids: Vec<Forbidden>,
 }
 
-/// The way from one release line to the manifest's version.
+/// An upgrade path from one release line to the manifest's version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeRange {
-    /// The line, a version without its last number: `"4.0"` for 4.0.2.
+    /// The source release line: a version without its last number, such as `"4.0"` for 4.0.2.
     pub from: String,
-    /// From when members cannot go back.
+    /// The point after which the upgrade cannot be rolled back.
     pub point_of_no_return: PointOfNoReturn,
-    /// What happens there, for the person who approves it.
+    /// Explains the irreversible step to the user who approves the upgrade.
     #[serde(default)]
     pub why: String,
 }
 
-/// The moment of an upgrade from which the older version cannot have the data again.
+/// The point in an upgrade after which the older version can no longer use the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum PointOfNoReturn {
-    /// There is none: members can go back, also after the upgrade.
+    /// Members can be rolled back at any time, even after the upgrade.
     None,
-    /// When the engine of any member has been up with the new version.
+    /// When any member's engine has come up with the new version.
     FirstMember,
-    /// When those of all members have.
+    /// When every member's engine has come up with the new version.
     LastMember,
     /// When the verb `upgrade-step` is called, after all members run the new version.
     UpgradeStep,
 }
 
-/// What an upgrade does not go together with.
+/// A kind of change that is blocked during an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Forbidden {
-    /// Members that are added, removed or moved.
+    /// Adding, removing or moving members.
     Membership,
 }
 
-/// What a running engine takes more of.
+/// A resource that can be increased without restarting the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Resource {
-    /// Cores: nothing that `render` makes depends on them.
+    /// CPU. The output of `render` must not depend on the CPU limit.
     Cpu,
-    /// Memory: `reconfigure` does all that `render` would do with it.
+    /// Memory. `reconfigure` must apply everything that `render` derives from the memory limit.
     Memory,
 }
 
-/// Work that people may order, which the verb `maintain` does.
+/// A maintenance task that users can request. The verb `maintain` runs it (SPEC.md §5.5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Task {
-    /// Its name, `params.task` of the verb.
+    /// Name of the task, passed to the verb as `params.task`.
     pub name: String,
-    /// What it does and what that costs, in a line.
+    /// A one-line description of the task and its cost.
     pub description: String,
-    /// Where it runs.
+    /// The members on which the task runs.
     #[serde(default)]
     pub runs_on: TaskPlace,
 }
@@ -81,24 +81,25 @@ pub enum TaskPlace {
     /// On each member of the binding's component in turn, the leader last.
     #[default]
     Every,
-    /// On the leader; on any member where there is none.
+    /// On the leader, or on any member if there is no leader.
     Leader,
 }
 
-/// The release line of a version: all but its last number. A single number is a line of its own.
+/// Returns the release line of `version`, which omits the patch number. A version without a numeric
+/// patch part is returned unchanged.
 pub fn line(version: &str) -> &str {
     let parts = version.rsplit_once('.');
     let patched = parts.filter(|(_, patch)| patch.parse::<u64>().is_ok());
     patched.map_or(version, |(line, _)| line)
 }
 
-/// The numbers of a version, by which versions are ordered; `None` when it has other parts.
+/// Parses `version` into numbers for ordering. Returns `None` if any part is not numeric.
 pub fn numbers(version: &str) -> Option<Vec<u64>> {
     version.split('.').map(|part| part.parse().ok()).collect()
 }
 
 impl Upgrade {
-    /// The way here from a version of another line.
+    /// Returns the upgrade path from the release line of `version`, if the image declares one.
     pub fn from(&self, version: &str) -> Option<&UpgradeRange> {
         self.ranges.iter().find(|range| range.from == line(version))
     }
@@ -114,13 +115,13 @@ mod tests {
 
     #[test]
     fn only_the_last_number_is_a_patch_level() {
-        for (version, of) in [
+        for (version, expected) in [
             ("15.18", "15"),
             ("4.1.1", "4.1"),
             ("15", "15"),
             ("1.2-rc", "1.2-rc"),
         ] {
-            assert_eq!(line(version), of);
+            assert_eq!(line(version), expected);
         }
         assert!(numbers("3.9.6") < numbers("3.10.0"));
         assert_eq!(numbers("1.2-rc"), None);

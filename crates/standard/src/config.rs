@@ -1,8 +1,7 @@
-//! Settings of an engine: their schema in the manifest, and the check of a user's values against it
-//! (SPEC §8).
+//! Engine settings: their schema in the manifest, and validation of user values (SPEC.md §8).
 //!
-//! A setting is a flat key with a scalar value. The schema is a subset of JSON Schema, so that an
-//! editor can use it as one.
+//! A setting is a flat key with a scalar value. The schema is a subset of JSON Schema, so editors
+//! can use it directly.
 
 use std::cmp::Ordering::{self, Equal, Less};
 use std::collections::BTreeMap;
@@ -11,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// When a changed value is taken up.
+/// When a changed value takes effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Apply {
@@ -20,7 +19,7 @@ pub enum Apply {
     /// At the engine's next start; the operator restarts members one at a time.
     #[default]
     Restart,
-    /// Only when the cluster is founded; a later change is refused.
+    /// Only at bootstrap. Later changes are rejected.
     Immutable,
 }
 
@@ -38,29 +37,29 @@ pub enum SettingType {
     Boolean,
     /// A size with an optional unit (`64MB`, `64Mi`, `65536`); limits are in bytes.
     Bytes,
-    /// A time with a unit (`500ms`, `30s`, `5min`, `1h`, `2d`); limits are in milliseconds.
+    /// A duration with a unit (`500ms`, `30s`, `5min`, `1h`, `2d`); limits are in milliseconds.
     Duration,
 }
 
-/// One setting that users may change.
+/// A setting that users can change (SPEC.md §8).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Setting {
     /// Type of the value.
     #[serde(rename = "type")]
     pub kind: SettingType,
-    /// One sentence for people.
+    /// A one-sentence description for users.
     #[serde(default)]
     pub description: String,
-    /// When a changed value is taken up.
+    /// When a changed value takes effect.
     #[serde(default)]
     pub apply: Apply,
-    /// What holds when the user gives none: a value, which verbs get, or words for people where
-    /// `render` decides.
+    /// The default. A valid value is passed to verbs. If `render` computes the default, use a
+    /// description such as `1/4 of memory`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Value>,
-    /// A sensible value that is not the default, as a user would write it: for documentation, and
-    /// for tests that change it.
+    /// A reasonable non-default value, as a user would write it. Used in documentation and in tests
+    /// that change the setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub example: Option<String>,
     /// Smallest value: a number, bytes or milliseconds.
@@ -72,28 +71,28 @@ pub struct Setting {
     /// The only values allowed.
     #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
     pub allowed: Vec<String>,
-    /// The roles to change first when the value is raised: some engines refuse a follower with less
-    /// than its leader.
+    /// The role to update first when the value is raised. Some engines reject a follower whose
+    /// value is lower than the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_first_on: Option<RoleOrder>,
 }
 
-/// A setting as a verb gets it (SPEC §6): the manifest's word on it, and what it is to be.
+/// A setting as passed to a verb: its declaration and its desired value (SPEC.md §6).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TypedSetting {
     /// Type of the value.
     #[serde(rename = "type")]
     pub kind: SettingType,
-    /// When a changed value is taken up.
+    /// When a changed value takes effect.
     pub apply: Apply,
-    /// The user's value, else the manifest's default where that is a value: whole bytes, whole
-    /// milliseconds, a number, truth or text. Absent when the image decides.
+    /// The user's value, or else the manifest's default if that is a valid value. Sizes are whole
+    /// bytes and durations are whole milliseconds. Absent if the image chooses the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Value>,
 }
 
-/// Which role comes first in an ordered change; the reverse order holds when the value is lowered.
+/// The role to update first when a value is raised. Lowering the value reverses the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RoleOrder {
@@ -103,13 +102,13 @@ pub enum RoleOrder {
     Leader,
 }
 
-/// Why a value is refused; the text names the value and the remedy.
+/// The reason why a setting is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     /// The manifest has no such key.
     #[error("unknown setting{}", nearest.as_ref().map(|near| format!(". Did you mean {near}?")).unwrap_or_default())]
     Unknown {
-        /// The known key with the smallest edit distance, when it is near.
+        /// The most similar known key, if any is close enough to suggest.
         nearest: Option<String>,
     },
     /// The value does not parse.
@@ -117,7 +116,7 @@ pub enum SettingError {
     Type {
         /// The value as given.
         value: String,
-        /// What would be right, e.g. `a whole number`.
+        /// The expected format, such as `a whole number`.
         expected: &'static str,
     },
     /// The value is out of range.
@@ -141,7 +140,10 @@ pub enum SettingError {
 }
 
 impl Setting {
-    /// Checks one value as the user wrote it.
+    /// Validates a value as the user wrote it.
+    ///
+    /// # Errors
+    /// The value is not in the allowed list, has the wrong type or is out of range.
     pub fn check(&self, value: &str) -> Result<(), SettingError> {
         if !self.allowed.is_empty() && !self.allowed.iter().any(|allowed| allowed == value) {
             return Err(SettingError::NotAllowed {
@@ -149,7 +151,7 @@ impl Setting {
                 allowed: self.allowed.clone(),
             });
         }
-        let wrong = |expected| {
+        let type_error = |expected| {
             Err(SettingError::Type {
                 value: value.to_owned(),
                 expected,
@@ -157,30 +159,30 @@ impl Setting {
         };
         let number = match self.kind {
             SettingType::String if value.contains(['\n', '\r', '\0']) => {
-                return wrong("text on one line");
+                return type_error("text on one line");
             }
             SettingType::String => None,
             SettingType::Boolean if matches!(value, "true" | "false") => None,
-            SettingType::Boolean => return wrong("true or false"),
+            SettingType::Boolean => return type_error("true or false"),
             SettingType::Integer => match value.parse::<i64>() {
                 #[expect(
                     clippy::cast_precision_loss,
                     reason = "only compared with limits, which are far below 2^52"
                 )]
                 Ok(number) => Some(number as f64),
-                Err(_) => return wrong("a whole number"),
+                Err(_) => return type_error("a whole number"),
             },
             SettingType::Number => match value.parse::<f64>() {
                 Ok(number) if number.is_finite() => Some(number),
-                _ => return wrong("a number"),
+                _ => return type_error("a number"),
             },
             SettingType::Bytes => match parse_bytes(value) {
                 Some(number) => Some(number),
-                None => return wrong("a size such as 64MB, 1Gi or 65536"),
+                None => return type_error("a size such as 64MB, 1Gi or 65536"),
             },
             SettingType::Duration => match parse_milliseconds(value) {
                 Some(number) => Some(number),
-                None => return wrong("a time such as 500ms, 30s, 5min or 1h"),
+                None => return type_error("a time such as 500ms, 30s, 5min or 1h"),
             },
         };
         match (number, self.minimum, self.maximum) {
@@ -198,8 +200,8 @@ impl Setting {
         }
     }
 
-    /// What is in force when `value` was given; without one the default, if that is a value: many are
-    /// words for people, such as `1/4 of memory`.
+    /// Returns the effective value: `value` if set, or else the default. A default that is only a
+    /// description, such as `1/4 of memory`, is ignored.
     pub fn in_force(&self, value: Option<&str>) -> Option<String> {
         let default = || {
             let default = self.default.as_ref()?;
@@ -210,18 +212,20 @@ impl Setting {
         value.map(ToOwned::to_owned).or_else(default)
     }
 
-    /// This setting for a verb, when the user gave `value` or nothing. Two spellings of a value give
-    /// the same. What is none of its type, and so was refused before, stays the text that it is: the
-    /// engine then says no, and the member goes on with its last good settings.
+    /// Converts the effective value to the typed form that verbs receive. Equivalent spellings
+    /// produce the same result.
+    ///
+    /// A value that does not parse, which validation normally prevents, is passed on as a string.
+    /// The engine then rejects it, and the member keeps its last working settings.
     pub fn typed(&self, value: Option<&str>) -> TypedSetting {
         let value = self.in_force(value).map(|text| {
             let value = match self.kind {
                 SettingType::String => None,
                 SettingType::Boolean => text.parse::<bool>().ok().map(Value::from),
                 SettingType::Integer => text.parse::<i64>().ok().map(Value::from),
-                SettingType::Number => self.number(&text).and_then(plain_number),
+                SettingType::Number => self.number(&text).and_then(to_json_number),
                 SettingType::Bytes | SettingType::Duration => {
-                    self.number(&text).map(f64::floor).and_then(plain_number)
+                    self.number(&text).map(f64::floor).and_then(to_json_number)
                 }
             };
             value.unwrap_or(Value::String(text))
@@ -233,13 +237,13 @@ impl Setting {
         }
     }
 
-    /// Whether both mean the same: a default that is written out, or another unit, changes nothing.
+    /// Whether two values are equivalent after applying the default and converting units.
     pub fn is_same(&self, before: Option<&str>, after: Option<&str>) -> bool {
         self.in_force(before) == self.in_force(after) || self.compare(before, after) == Some(Equal)
     }
 
-    /// Whether a change of this setting from `before` to `after` lowers it; a value that was not
-    /// given is the default. `None` when the two do not compare.
+    /// Whether changing from `before` to `after` lowers the setting. An absent value means the
+    /// default. Returns `None` if the values cannot be compared.
     pub fn lowers(&self, before: Option<&str>, after: Option<&str>) -> Option<bool> {
         self.compare(after, before).map(|order| order == Less)
     }
@@ -249,7 +253,7 @@ impl Setting {
         number(one)?.partial_cmp(&number(other)?)
     }
 
-    /// The number that a text means here: itself, bytes or milliseconds.
+    /// Parses `text` as a number, bytes or milliseconds, depending on the setting's type.
     fn number(&self, text: &str) -> Option<f64> {
         match self.kind {
             SettingType::Bytes => parse_bytes(text),
@@ -260,9 +264,9 @@ impl Setting {
     }
 }
 
-/// A number in JSON, without a fraction where it has none: engines' files want `5` and not `5.0`.
-/// `None` for what is no finite number.
-fn plain_number(number: f64) -> Option<Value> {
+/// Converts `number` to JSON, as an integer if possible, because engine configuration files expect
+/// `5` and not `5.0`. Returns `None` if the number is not finite.
+fn to_json_number(number: f64) -> Option<Value> {
     let whole = (number.fract() == 0.0).then(|| format!("{number:.0}").parse::<i64>());
     match whole {
         Some(Ok(whole)) => Some(Value::from(whole)),
@@ -270,7 +274,7 @@ fn plain_number(number: f64) -> Option<Value> {
     }
 }
 
-/// Checks `values` against `settings`; returns every refused key with its reason.
+/// Validates `values` against `settings` and returns each rejected key with its error.
 pub fn check_all(
     settings: &BTreeMap<String, Setting>,
     values: &BTreeMap<String, String>,
@@ -292,12 +296,12 @@ pub fn check_all(
 /// The candidate nearest to `word` by edit distance, if at most a third of the word differs.
 pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a String>) -> Option<String> {
     let length = word.chars().count();
-    let most = (length / 3).max(1);
+    let max_distance = (length / 3).max(1);
     candidates
-        // The distance costs as much as both lengths multiplied, and a word may fill an object.
-        .filter(|candidate| candidate.chars().count().abs_diff(length) <= most)
+        // Filter by length first: edit distance is O(n * m), and user input can be very long.
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= max_distance)
         .map(|candidate| (edit_distance(word, candidate), candidate))
-        .filter(|(distance, _)| *distance <= most)
+        .filter(|(distance, _)| *distance <= max_distance)
         .min()
         .map(|(_, candidate)| candidate.clone())
 }
@@ -428,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_names_its_nearest_neighbour() {
+    fn unknown_key_suggests_the_closest_match() {
         let settings = BTreeMap::from([(
             "max_connections".to_owned(),
             setting(SettingType::Integer, None, None),
@@ -449,16 +453,16 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_a_megabyte_is_refused_at_once() {
+    fn megabyte_key_is_rejected_quickly() {
         let known: Vec<String> = (0..40).map(|n| format!("max_connections_{n}")).collect();
         let start = std::time::Instant::now();
         assert_eq!(nearest(&"x".repeat(1 << 20), known.iter()), None);
-        // Comparing it with each would take half a minute.
+        // Computing the edit distance to every key would take about 30 seconds.
         assert!(start.elapsed() < std::time::Duration::from_secs(2));
     }
 
     #[test]
-    fn a_change_is_compared_in_the_settings_own_unit_and_with_its_default() {
+    fn comparison_applies_units_and_defaults() {
         let bytes = setting(SettingType::Bytes, None, None);
         assert_eq!(bytes.lowers(Some("1GB"), Some("900MB")), Some(true));
         assert_eq!(bytes.lowers(Some("1GB"), Some("1024MB")), Some(false));
@@ -475,10 +479,10 @@ mod tests {
         );
         assert!(bytes.is_same(Some("1Gi"), Some("1024Mi")));
         assert!(number.is_same(None, Some("100")) && !number.is_same(None, Some("77")));
-        let in_words = Setting {
+        let descriptive_default = Setting {
             default: Some(Value::from("1/4 of memory")),
             ..setting(SettingType::Bytes, None, None)
         };
-        assert_eq!(in_words.in_force(None), None);
+        assert_eq!(descriptive_default.in_force(None), None);
     }
 }

@@ -1,8 +1,8 @@
-//! A request as environment variables and plain files, for verbs in a language without a JSON
-//! reader (SPEC §6).
+//! Converts a request to environment variables and plain text files, for verbs written in a
+//! language without a JSON parser (SPEC.md §6.1).
 //!
-//! Invariant: nothing here is secret, every value is one line, and a variable of an absent value is
-//! empty, never unset.
+//! Invariants: no value is secret, and every value is a single line. Except for `DB_PARAM_*`, the
+//! variable for an absent value is empty, never unset.
 
 use std::fmt::Write as _;
 
@@ -12,8 +12,9 @@ use serde_json::Value;
 use crate::link::Link;
 use crate::request::{Member, Request};
 
-/// The scalars of `request`, by variable. The caller adds `DB_REQUEST`, `DB_RESULT`, `DB_SCRATCH`,
-/// `DB_SECRETS`, `DB_MEMBERS`, `DB_ACCOUNTS`, `DB_CONFIG` and `DB_SETTINGS`, which are paths.
+/// Returns the scalar fields of `request` as environment variables. The caller adds `DB_REQUEST`,
+/// `DB_RESULT`, `DB_SCRATCH`, `DB_SECRETS`, `DB_MEMBERS`, `DB_ACCOUNTS`, `DB_CONFIG` and
+/// `DB_SETTINGS`, which are paths.
 pub fn scalars(request: &Request) -> Vec<(String, String)> {
     let member = |id: Option<&str>| {
         request
@@ -21,9 +22,9 @@ pub fn scalars(request: &Request) -> Vec<(String, String)> {
             .iter()
             .find(|member| Some(member.id.as_str()) == id)
     };
-    let own = request.self_member();
+    let self_member = request.self_member();
     let cluster = &request.cluster;
-    let mut all: Vec<(String, String)> = [
+    let mut variables: Vec<(String, String)> = [
         ("VERB", request.verb.name().to_owned()),
         ("OPERATION_ID", request.operation_id.clone()),
         ("ATTEMPT", request.attempt.to_string()),
@@ -50,42 +51,60 @@ pub fn scalars(request: &Request) -> Vec<(String, String)> {
         ("PLAN_TARGET", request.plan.target.to_string()),
         (
             "SELF_COMPONENT",
-            own.map(|own| own.component.clone()).unwrap_or_default(),
+            self_member
+                .map(|self_member| self_member.component.clone())
+                .unwrap_or_default(),
         ),
         (
             "SELF_SHARD",
-            own.map(|own| own.shard.to_string()).unwrap_or_default(),
+            self_member
+                .map(|self_member| self_member.shard.to_string())
+                .unwrap_or_default(),
         ),
         (
             "SELF_ORDINAL",
-            own.map(|own| own.ordinal.to_string()).unwrap_or_default(),
+            self_member
+                .map(|self_member| self_member.ordinal.to_string())
+                .unwrap_or_default(),
         ),
         (
             "SELF_STATE",
-            own.map(|own| name(&own.state)).unwrap_or_default(),
+            self_member
+                .map(|self_member| name(&self_member.state))
+                .unwrap_or_default(),
         ),
     ]
     .map(|(variable, value)| (format!("DB_{variable}"), value))
     .to_vec();
-    names_of(&mut all, "SELF", own);
-    names_of(&mut all, "LEADER", member(request.intent.leader.as_deref()));
-    names_of(&mut all, "SUBJECT", member(request.subject.as_deref()));
-    names_of(&mut all, "VIA", member(request.via.as_deref()));
-    link_of(&mut all, request.link.as_ref());
+    push_member_variables(&mut variables, "SELF", self_member);
+    push_member_variables(
+        &mut variables,
+        "LEADER",
+        member(request.intent.leader.as_deref()),
+    );
+    push_member_variables(
+        &mut variables,
+        "SUBJECT",
+        member(request.subject.as_deref()),
+    );
+    push_member_variables(&mut variables, "VIA", member(request.via.as_deref()));
+    push_link_variables(&mut variables, request.link.as_ref());
     for (name, bytes) in &request.resources.volumes {
         let name = upper_snake(name).replace('-', "_");
-        all.push((format!("DB_VOLUME_BYTES_{name}"), bytes.to_string()));
+        variables.push((format!("DB_VOLUME_BYTES_{name}"), bytes.to_string()));
     }
     for (key, value) in &request.params {
-        if let Some(text) = param(value) {
-            all.push((format!("DB_PARAM_{}", upper_snake(key)), text));
+        if let Some(text) = format_param(value) {
+            variables.push((format!("DB_PARAM_{}", upper_snake(key)), text));
         }
     }
-    all
+    variables
 }
 
-/// Content of the file `$DB_MEMBERS`: one member a line, fields separated by tabs, `-` for an empty
-/// one: id, numericId, name, address, component, shard, ordinal, state, vote, engineId.
+/// Returns the content of `$DB_MEMBERS`, with one member per line.
+///
+/// The tab-separated fields are `id`, `numericId`, `name`, `address`, `component`, `shard`,
+/// `ordinal`, `state`, `vote` and `engineId`. An empty field is written as `-`.
 pub fn members(request: &Request) -> String {
     request
         .members
@@ -104,7 +123,7 @@ pub fn members(request: &Request) -> String {
                 engine_id,
                 ..
             } = member;
-            let filled = |value: &str| {
+            let or_dash = |value: &str| {
                 if value.is_empty() {
                     "-".to_owned()
                 } else {
@@ -112,16 +131,16 @@ pub fn members(request: &Request) -> String {
                 }
             };
             let fields = [
-                filled(id),
+                or_dash(id),
                 numeric_id.to_string(),
-                filled(dns),
-                filled(address),
-                filled(component),
+                or_dash(dns),
+                or_dash(address),
+                or_dash(component),
                 shard.to_string(),
                 ordinal.to_string(),
                 name(state),
                 vote.to_string(),
-                filled(engine_id.as_deref().unwrap_or_default()),
+                or_dash(engine_id.as_deref().unwrap_or_default()),
             ];
             // Writing to a String cannot fail.
             let _ = writeln!(lines, "{}", fields.join("\t"));
@@ -129,13 +148,13 @@ pub fn members(request: &Request) -> String {
         })
 }
 
-/// Content of the file `$DB_ACCOUNTS`: one account a line, separated by spaces: username, `keep` or `drop`, and each
-/// grant as `access:kind:name`.
+/// Returns the content of `$DB_ACCOUNTS`, with one account per line. The space-separated fields are
+/// the username, `keep` or `drop`, and each grant as `access:kind:name`.
 pub fn accounts(request: &Request) -> String {
     let mut lines = String::new();
     for account in &request.accounts {
-        let fate = if account.drop { "drop" } else { "keep" };
-        let _ = write!(lines, "{} {fate}", account.username);
+        let action = if account.drop { "drop" } else { "keep" };
+        let _ = write!(lines, "{} {action}", account.username);
         for grant in &account.grants {
             let _ = write!(lines, " {:?}:{}:{}", grant.access, grant.kind, grant.name);
         }
@@ -144,8 +163,8 @@ pub fn accounts(request: &Request) -> String {
     lines
 }
 
-/// Content of the file `$DB_CONFIG`: `key=value`, one setting a line. A setting that cannot be
-/// written so (SPEC §8 forbids it) is left out, rather than read as another one.
+/// Returns the content of `$DB_CONFIG`, with one `key=value` per line. A setting that would break
+/// this format (which SPEC.md §8 forbids) is omitted, so that it cannot inject another setting.
 pub fn config(request: &Request) -> String {
     let is_plain = |key: &str, value: &str| !key.contains(['\n', '=']) && !value.contains('\n');
     let plain = request
@@ -157,9 +176,10 @@ pub fn config(request: &Request) -> String {
         .collect()
 }
 
-/// Content of the file `$DB_SETTINGS`: every setting of the manifest, one a line, with tabs between
-/// key, apply, type and value; a setting without a value has no fourth field. Bytes and milliseconds
-/// are whole numbers. A tab or line break within a text becomes a space.
+/// Returns the content of `$DB_SETTINGS`, with one line for each setting in the manifest.
+///
+/// The tab-separated fields are the key, `apply`, `type` and the value, if there is one. Bytes and
+/// milliseconds are integers. Control characters in strings are replaced with spaces.
 pub fn settings(request: &Request) -> String {
     request
         .settings
@@ -177,17 +197,21 @@ pub fn settings(request: &Request) -> String {
         })
 }
 
-fn link_of(all: &mut Vec<(String, String)>, link: Option<&Link>) {
+fn push_link_variables(variables: &mut Vec<(String, String)>, link: Option<&Link>) {
     let link = serde_json::json!(link);
     for field in ["id", "family", "role", "epoch", "serves", "token"] {
-        all.push((
+        variables.push((
             format!("DB_LINK_{}", upper_snake(field)),
-            param(&link[field]).unwrap_or_default(),
+            format_param(&link[field]).unwrap_or_default(),
         ));
     }
 }
 
-fn names_of(all: &mut Vec<(String, String)>, prefix: &str, member: Option<&Member>) {
+fn push_member_variables(
+    variables: &mut Vec<(String, String)>,
+    prefix: &str,
+    member: Option<&Member>,
+) {
     let text = |field: fn(&Member) -> String| member.map(field).unwrap_or_default();
     for (variable, value) in [
         ("ID", text(|member| member.id.clone())),
@@ -205,11 +229,11 @@ fn names_of(all: &mut Vec<(String, String)>, prefix: &str, member: Option<&Membe
         ),
         ("ZONE", text(|member| member.zone.clone())),
     ] {
-        all.push((format!("DB_{prefix}_{variable}"), value));
+        variables.push((format!("DB_{prefix}_{variable}"), value));
     }
 }
 
-/// The name of an enum's value as it stands in JSON.
+/// Returns the serialized name of an enum variant.
 fn name<T: Serialize>(value: &T) -> String {
     match serde_json::to_value(value) {
         Ok(Value::String(name)) => name,
@@ -217,12 +241,12 @@ fn name<T: Serialize>(value: &T) -> String {
     }
 }
 
-/// Scalars as they are, lists of texts separated by spaces; objects have no plain form.
-fn param(value: &Value) -> Option<String> {
+/// Formats a scalar, or a list of strings separated by spaces. Returns `None` for other values.
+fn format_param(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
-        Value::Bool(truth) => Some(truth.to_string()),
+        Value::Bool(flag) => Some(flag.to_string()),
         Value::Array(items) => {
             let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
             texts.map(|texts| texts.join(" "))
@@ -268,9 +292,10 @@ mod tests {
 
     #[test]
     fn a_request_is_readable_without_json() {
-        let all = scalars(&request());
+        let variables = scalars(&request());
         let value = |name: &str| {
-            all.iter()
+            variables
+                .iter()
                 .find(|(variable, _)| variable == name)
                 .map(|(_, value)| value.as_str())
         };
@@ -290,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_lines_with_a_value_only_where_there_is_one() {
+    fn settings_file_omits_absent_values() {
         assert_eq!(
             settings(&request()),
             "cache\tlive\tbytes\t1024\nheap\trestart\tbytes\nmotto\timmutable\tstring\ta b c\n\

@@ -1,5 +1,5 @@
-//! Where things lie inside a member's container. The operator's pod template and the agent agree on
-//! these paths only.
+//! Paths, ports and names inside a member's container. They are the contract between the operator's
+//! pod template and the agent.
 
 /// Directory with the agent's binary, an emptyDir that the init container fills.
 pub const AGENT_DIR: &str = "/backlot/agent";
@@ -8,7 +8,8 @@ pub const AGENT_BINARY: &str = "/backlot/agent/backlot-agent";
 /// The member's TLS identity, projected from the database's Secret: `ca.crt`, `tls.crt`, `tls.key`
 /// (PEM).
 pub const IDENTITY_DIR: &str = "/backlot/identity";
-/// Optional file in [`IDENTITY_DIR`] with the Kubernetes cluster's CA bundle, which identifies that cluster.
+/// Optional file in [`IDENTITY_DIR`] with the Kubernetes cluster's CA bundle, which identifies that
+/// cluster.
 pub const KUBERNETES_CA: &str = "kubernetes-ca.crt";
 /// Generated credentials, projected from the database's Secret: `<name>/current` and, during a
 /// rotation, `next`, `previous`.
@@ -25,17 +26,18 @@ pub const VERBS_DIR: &str = "/db/verbs";
 /// TCP port of the agent: mutual TLS 1.3; without a client certificate only `/livez` and `/readyz`
 /// answer.
 pub const AGENT_PORT: u16 = 7443;
-/// TCP port on which the agent serves metrics, to the monitor that the view names and to nobody else.
+/// TCP port on which the agent serves metrics. Only the monitoring client certificate named in the
+/// cluster view is accepted.
 pub const METRICS_PORT: u16 = AGENT_PORT + 1;
-/// TCP port on which the agent lets in the peer of a link.
+/// TCP port on which the agent accepts connections from a link's peer cluster.
 pub const DOOR_PORT: u16 = AGENT_PORT + 2;
-/// TCP port on the loopback network from which the agent carries connections to that peer.
+/// Loopback TCP port from which the agent tunnels connections to a link's peer cluster.
 pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
-/// The last of those that follow it, for a link's `otherPorts`.
+/// The last tunnel port. The ports after [`TUNNEL_PORT`] serve a link's `otherPorts`.
 pub const LAST_TUNNEL_PORT: u16 = TUNNEL_PORT + 3;
 
-/// The ALPN protocol that a client of [`AGENT_PORT`] offers. An agent in any other namespace fails the handshake,
-/// even if it has copies of the right certificates.
+/// The ALPN protocol that a client of [`AGENT_PORT`] offers. An agent in any other namespace fails
+/// the handshake, even if it has copies of the right certificates.
 pub fn agent_protocol(namespace: &str) -> Vec<u8> {
     format!("backlot/{namespace}").into_bytes()
 }
@@ -49,28 +51,31 @@ pub mod env {
     pub const DATABASE: &str = "BACKLOT_DATABASE";
     /// The cluster's UID: a view or peer of another cluster is refused.
     pub const CLUSTER_UID: &str = "BACKLOT_CLUSTER_UID";
-    /// The pod's namespace (downward API). Unlike keys and volumes, it is not copied by a namespace restore.
+    /// The pod's namespace (downward API). Unlike keys and volumes, it is not copied by a namespace
+    /// restore.
     pub const NAMESPACE: &str = "BACKLOT_NAMESPACE";
-    /// The pod's present IP address (downward API).
+    /// The pod's current IP address (downward API).
     pub const POD_IP: &str = "BACKLOT_POD_IP";
-    /// Memory limit of the container in bytes (downward API). A view may already speak of a limit
-    /// that this pod does not have yet.
+    /// Memory limit of the container in bytes (downward API). The cluster view may contain a newer
+    /// limit that has not been applied to this pod yet.
     pub const MEMORY_LIMIT: &str = "BACKLOT_MEMORY_LIMIT";
-    /// `true` if the member's volume was made from a snapshot: another cluster's data on it is a copy.
+    /// `true` if the member's volume was created from a snapshot, so that it is expected to contain
+    /// a copy of another cluster's data.
     pub const FROM_SNAPSHOT: &str = "BACKLOT_FROM_SNAPSHOT";
 }
 
-/// DNS names in certificates: who is speaking is decided by these, never by addresses.
+/// DNS names in certificates. Peers are identified by these names, never by IP address.
 pub mod names {
-    /// Name of the operator towards the agents of one cluster.
+    /// Returns the name that the operator presents to a cluster's agents.
     pub fn operator(cluster_uid: &str) -> String {
         format!("operator.{cluster_uid}.backlot.internal")
     }
-    /// Name of whoever moves the backups of one cluster. No member has it: theirs end with a number.
+    /// Returns the name of a cluster's backup mover. It cannot collide with a member's name,
+    /// because member IDs end with a number.
     pub fn mover(cluster_uid: &str) -> String {
         format!("mover.{cluster_uid}.backlot.internal")
     }
-    /// Name of a member of one cluster.
+    /// Returns the name of a cluster member.
     pub fn member(member: &str, cluster_uid: &str) -> String {
         format!("{member}.{cluster_uid}.backlot.internal")
     }

@@ -1,9 +1,19 @@
-//! The Database Image Standard as types.
+//! Rust types for the Database Image Standard.
 //!
-//! Three audiences share this crate and nothing else: images (through the JSON Schemas generated
-//! from it), the agent that runs their verbs, and the operator that talks to the agents. Invariant:
-//! no IO, no clock, no database engine's name. The normative text is `standard/SPEC.md`; section
-//! numbers in the docstrings refer to it.
+//! This crate is the contract between database images (through the generated JSON Schemas), the
+//! agent that runs their verbs, and the operator. It performs no IO, reads no clock and names no
+//! database engine. The normative text is `standard/SPEC.md`.
+//!
+//! # Examples
+//!
+//! ```
+//! use backlot_standard::result::Exit;
+//! use backlot_standard::verb::Verb;
+//!
+//! assert!(backlot_standard::supports("0.2"));
+//! assert_eq!(Verb::from_name("post-start"), Some(Verb::PostStart));
+//! assert_eq!(Exit::from_code(Some(10)), Exit::Pending);
+//! ```
 
 pub mod accounts;
 pub mod backup;
@@ -35,17 +45,17 @@ mod lookup;
 pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
-/// `manifest.standard` (SPEC §12).
+/// `manifest.standard` (SPEC.md §12).
 pub const STANDARD: &str = "0.12";
 
-/// Whether an image that states `standard` can be run by this build: same major version, a minor
-/// version not newer than ours.
+/// Whether this build can run an image that declares the version `standard`. The major version must
+/// match [`STANDARD`], and the minor version must not be newer.
 pub fn supports(standard: &str) -> bool {
     covers(STANDARD, standard)
 }
 
-/// Whether `version` has everything that `needed` has: same major version, a minor version not older.
-/// False when one of them is no version.
+/// Whether `version` includes all features of `needed`: the same major version, and the same or a
+/// newer minor version. Returns `false` if either is not of the form `major.minor`.
 pub fn covers(version: &str, needed: &str) -> bool {
     let parse = |text: &str| {
         let (major, minor) = text.split_once('.')?;

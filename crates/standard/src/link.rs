@@ -1,4 +1,5 @@
-//! Links between clusters: what an image offers, is told, and answers (SPEC §5.12, §5.13).
+//! Replication links between clusters: manifest declarations, verb input and output, and member
+//! status (SPEC.md §5.12, §5.13).
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -6,50 +7,50 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Directory below `$DB_SECRETS`.
+/// Directory under `$DB_SECRETS` that contains the link's secrets.
 pub const DIRECTORY: &str = "link";
-/// Its file with the password by which the peer's engine logs in.
+/// File in [`DIRECTORY`] with the password that the peer's engine logs in with.
 pub const PASSWORD: &str = "password";
-/// Its file with the agents' key for the tunnel: an Ed25519 seed in base64.
+/// File in [`DIRECTORY`] with the agents' tunnel key: an Ed25519 seed in base64.
 pub const KEY: &str = "key";
-/// The address at which the tunnel leads to the peer's leader.
+/// The loopback address that the tunnel forwards to the peer's leader.
 pub const TO_LEADER: Ipv4Addr = Ipv4Addr::new(127, 2, 0, 1);
 /// The address from which the peer's connections reach the engine.
 pub const FROM_PEER: Ipv4Addr = Ipv4Addr::new(127, 3, 0, 1);
 
-/// What a link makes of two databases.
+/// The replication topology of a link between two databases.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Family {
-    /// One takes writes, the other has a copy.
+    /// One database accepts writes, and the other is a read-only replica.
     #[default]
     Mirror,
-    /// One cluster with members at both sites; those of the target have no vote.
+    /// One cluster spans both sites. Members at the target site do not vote.
     Stretch,
-    /// Two clusters that pass each other what their clients write.
+    /// Both databases accept writes and replicate them to each other.
     Peer,
 }
 
-/// The links of a type.
+/// The link topology that an image supports (SPEC.md §5.12, §5.13).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Links {
-    /// How it mirrors; absent where it cannot.
+    /// Configuration for mirror links. Absent if they are unsupported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Mechanism>,
-    /// How its members become guests of another cluster.
+    /// Configuration for stretch links, in which members join the peer's cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stretch: Option<Mechanism>,
-    /// How two of its clusters pass each other what is written.
+    /// Configuration for peer links, which replicate writes in both directions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<Mechanism>,
-    /// What people can do in the place of a family that it lacks.
+    /// The alternative to suggest to users for each unsupported topology.
     pub instead: BTreeMap<Family, String>,
 }
 
 impl Links {
-    /// The families that it names; a valid manifest has at most one.
+    /// Returns the declared topologies. A valid manifest declares at most one.
     pub fn offered(&self) -> impl Iterator<Item = (Family, &Mechanism)> {
         [
             (Family::Mirror, &self.mirror),
@@ -61,55 +62,57 @@ impl Links {
     }
 }
 
-/// How a type makes a link.
+/// How an image implements a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Mechanism {
-    /// The engine's word for it.
+    /// The engine's name for the replication mechanism. It must match in both clusters.
     pub mechanism: String,
-    /// Port at 127.0.0.1 to which the peer's connections are passed.
+    /// Port on 127.0.0.1 to which the peer's connections are forwarded.
     pub port: u16,
-    /// Up to three more, to which the tunnel's next ports lead.
+    /// Up to three additional engine ports, reached through the tunnel ports 7447 to 7449.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_ports: Vec<u16>,
-    /// What `lag` counts.
+    /// The unit of `lag`, such as `bytes`.
     pub lag_unit: String,
-    /// The component that copies, where the engine does not.
+    /// The component that replicates the data, if the engine does not do so itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
-    /// What `include` names; absent where all data is mirrored.
+    /// The kind of objects that `include` selects, such as `topics`. Absent if all data is
+    /// mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selects: Option<String>,
-    /// Whether both must have versions of one line.
+    /// Whether both clusters must run the same release line.
     #[serde(default)]
     pub same_line: bool,
-    /// What replaces entries of `binding.extra` in a cluster that is or was a guest; `{link}` is that link's id.
+    /// Overrides for `binding.extra` in a cluster that has or had the `Guest` role in a stretch
+    /// link. `{link}` expands to that link's ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub guest_binding: BTreeMap<String, String>,
 }
 
 impl Mechanism {
-    /// The engine's ports, in the order of the tunnel's.
+    /// Returns the engine's ports in the order of the corresponding tunnel ports.
     pub fn ports(&self) -> Vec<u16> {
         [&[self.port][..], &self.other_ports].concat()
     }
 }
 
-/// What a cluster is in its link.
+/// The role of a cluster in its link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LinkRole {
-    /// Clients write.
+    /// The cluster accepts client writes.
     #[default]
     Writer,
-    /// Its data stands still.
+    /// The cluster accepts neither client writes nor replicated data.
     Fenced,
-    /// Its data is being replaced.
+    /// The cluster's data is being replaced.
     Seeding,
-    /// Its data comes from the peer.
+    /// The cluster replicates from the peer and rejects client writes.
     Mirror,
-    /// Its members are a part of the peer's cluster, and clients write.
+    /// The members are part of the peer's cluster (a stretch link) and accept client writes.
     Guest,
-    /// The link is over, and clients write.
+    /// The link has ended, and the cluster accepts client writes.
     Unlinked,
 }
 
@@ -119,44 +122,45 @@ impl LinkRole {
         self.stands_alone() || self == Self::Guest
     }
 
-    /// Whether it would be the same without the link.
+    /// Whether the cluster operates independently of its peer.
     pub fn stands_alone(self) -> bool {
         matches!(self, Self::Writer | Self::Unlinked)
     }
 }
 
-/// A link as verbs are told of it.
+/// The desired state of a link, as passed to verbs (SPEC.md §5.12).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Link {
-    /// Twelve hexadecimal digits.
+    /// ID of the link: twelve hexadecimal digits.
     pub id: String,
-    /// What it makes of the two.
+    /// The replication topology.
     #[serde(default)]
     pub family: Family,
-    /// Number of the decision that it follows; only rises.
+    /// Sequence number of the role assignment. It never decreases.
     pub epoch: u64,
-    /// What this cluster is.
+    /// The role of this cluster.
     pub role: LinkRole,
-    /// Whether the peer may read.
+    /// Whether the peer may replicate from this cluster.
     pub serves: bool,
-    /// The end of the fenced peer's data.
+    /// The final data position of the fenced peer, during a switchover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// What is mirrored; nothing means all.
+    /// Names or patterns of the objects to mirror. An empty list selects all objects.
     #[serde(default)]
     pub include: Vec<String>,
-    /// Id of the last stretch, this link or an earlier one, in which the cluster became a guest.
+    /// ID of the most recent stretch link, current or past, in which this cluster became a `Guest`.
     #[serde(default, rename = "guestOf", skip_serializing_if = "Option::is_none")]
     pub guest_of: Option<String>,
 }
 
 impl Link {
-    /// Whether a switchover waits for what this cluster answers, and nobody writes meanwhile.
+    /// Whether a switchover is waiting for this cluster's status. Neither cluster accepts writes
+    /// during that time.
     pub fn is_awaited(&self) -> bool {
         self.token.is_some() || self.role == LinkRole::Fenced && self.serves
     }
 
-    /// Whether the tunnel leads to the peer.
+    /// Whether the tunnel forwards outgoing connections to the peer.
     pub fn dials(&self) -> bool {
         match self.family {
             Family::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
@@ -165,95 +169,97 @@ impl Link {
     }
 }
 
-/// A link as agents are told of it.
+/// The link configuration that agents receive in the cluster view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkView {
-    /// What verbs are told.
+    /// The part that is passed to verbs.
     pub link: Link,
-    /// Rises with each link of this cluster, and with its end. A view with a lower one, or then a lower epoch, is refused.
+    /// Increases whenever a link of this cluster begins or ends. Agents reject a view with a lower
+    /// serial, or with the same serial and a lower link epoch.
     pub serial: u64,
-    /// The last replacement of the data.
+    /// The most recently requested replacement of the data.
     pub seed: Option<Seed>,
     /// UID of the peer's cluster.
     pub peer: String,
-    /// Its door, each as `host:port`.
+    /// The peer's link endpoints, each as `host:port`.
     pub addresses: Vec<String>,
-    /// Ed25519 public keys that the other end of a tunnel may have, in base64.
+    /// Ed25519 public keys accepted from the other end of a tunnel, in base64.
     pub trusted: Vec<String>,
 }
 
-/// One replacement of a cluster's data.
+/// A request to replace a cluster's data so that it can replicate from its peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
-    /// [`LinkView::serial`] when it was decided.
+    /// [`LinkView::serial`] at the time of the request.
     pub serial: u64,
-    /// [`Link::epoch`] then.
+    /// [`Link::epoch`] at the time of the request.
     pub epoch: u64,
-    /// The member that does it; in a stretch all do.
+    /// The member that runs `link-seed`. Absent in a stretch link, where all members run it.
     pub member: Option<String>,
 }
 
 impl Seed {
-    /// Whether this member does it.
+    /// Whether `member` must run `link-seed`.
     pub fn is_for(&self, member: &str) -> bool {
         self.member.as_ref().is_none_or(|it| it == member)
     }
 }
 
-/// Whether data moves.
+/// The replication state of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Flow {
-    /// The peer does not answer.
+    /// The peer is not responding.
     Connecting,
-    /// The first copy is not whole.
+    /// The initial copy is not complete yet.
     CatchingUp,
-    /// The peer has answered just now, and data has arrived or none is missing.
+    /// The peer is responding, and data is arriving or the replica is up to date.
     Replicating,
-    /// Data is missing, and none arrives.
+    /// The replica is behind, and no data is arriving.
     Stalled,
-    /// It cannot go on with the data that it has.
+    /// Replication cannot continue from the existing data. The replica must be reseeded.
     Diverged,
 }
 
-/// Output of `link-status`; what is absent, this member cannot tell.
+/// Output of `link-status` (SPEC.md §5.12). A field is absent if the member cannot determine it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LinkOutput {
-    /// Whether `link-seed` would discard nothing that a client has made.
+    /// Whether the cluster contains no client data that `link-seed` would discard.
     pub empty: Option<bool>,
-    /// The end of the data of a cluster that is fenced; see [`is_token`].
+    /// The final data position of a fenced cluster: 1 to 200 letters, digits and `-._:/`.
     pub token: Option<String>,
-    /// Whether it has all data up to the request's token.
+    /// Whether the mirror has all data up to the request's token.
     pub reached: Option<bool>,
-    /// Whether data moves.
+    /// The replication state.
     pub flow: Option<Flow>,
-    /// What the peer has more, in the manifest's `lagUnit`.
+    /// Replication lag, in the manifest's `lagUnit`.
     pub lag: Option<u64>,
-    /// For how long it has had that.
+    /// Replication lag, in seconds.
     pub lag_seconds: Option<u64>,
-    /// What is wrong, and what to do.
+    /// The current problem, if any, and the next step.
     pub message: Option<String>,
 }
 
-/// What a member reports of its link.
+/// The link status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkReport {
-    /// What it was told.
+    /// The link state that the member received.
     pub link: Link,
-    /// [`LinkView::serial`] of that.
+    /// The [`LinkView::serial`] that came with `link`.
     pub serial: u64,
-    /// Whether that is on its volume, and in force in its running engine.
+    /// Whether `link` is stored on the member's volume and applied to its running engine.
     pub applied: bool,
-    /// The last seed that it has done.
+    /// The last seed that the member completed.
     pub seeded: Option<Seed>,
-    /// What `link-status` has answered to that.
+    /// The output of `link-status` for `link`.
     pub output: LinkOutput,
 }
 
-/// Whether a text may be a token. It comes from another cluster, and reaches verbs.
+/// Whether `text` is a well-formed position token. Tokens must be validated because they come from
+/// another cluster and are passed to verbs.
 pub fn is_token(text: &str) -> bool {
-    let fits = |it: char| it.is_ascii_alphanumeric() || "-._:/".contains(it);
-    (1..=200).contains(&text.len()) && text.chars().all(fits)
+    let is_valid_char = |it: char| it.is_ascii_alphanumeric() || "-._:/".contains(it);
+    (1..=200).contains(&text.len()) && text.chars().all(is_valid_char)
 }

@@ -1,4 +1,4 @@
-//! What callers ask of a manifest.
+//! Accessors that look up or derive values from a manifest.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
-    /// The link that it offers, if any.
+    /// Returns the link topology and mechanism that the image supports, if any.
     pub fn link(&self) -> Option<(Family, &Mechanism)> {
         self.links.as_ref()?.offered().next()
     }
 
-    /// Whether the image is written for this version of the standard or a later minor one, so that
-    /// what came with it may be asked of the image.
+    /// Whether the image declares the version `standard` or a later minor version, so that callers
+    /// can use the features of that version.
     pub fn is_written_for(&self, standard: &str) -> bool {
         crate::covers(&self.standard, standard)
     }
@@ -26,43 +26,47 @@ impl Manifest {
         if verb == Verb::Restore && self.restores_running() {
             default.engine = Verb::Backup.default_rule().engine;
         }
-        let Some(changed) = self.verbs.get(&verb) else {
+        let Some(overrides) = self.verbs.get(&verb) else {
             return default;
         };
         VerbRule {
-            lane: changed.lane.unwrap_or(default.lane),
-            engine: changed.engine.unwrap_or(default.engine),
-            runs_on: changed.runs_on.unwrap_or(default.runs_on),
-            timeout_seconds: changed.timeout_seconds.unwrap_or(default.timeout_seconds),
-            long: changed.long.unwrap_or(default.long),
+            lane: overrides.lane.unwrap_or(default.lane),
+            engine: overrides.engine.unwrap_or(default.engine),
+            runs_on: overrides.runs_on.unwrap_or(default.runs_on),
+            timeout_seconds: overrides.timeout_seconds.unwrap_or(default.timeout_seconds),
+            long: overrides.long.unwrap_or(default.long),
         }
     }
 
-    /// Whether a backup is given to a cluster that runs, and not to its founder (SPEC §5.6).
+    /// Whether backups are restored into a running cluster instead of at bootstrap (SPEC.md §5.6).
     pub fn restores_running(&self) -> bool {
         let phase = self.backup.as_ref().map(|backup| backup.restore_phase);
         phase == Some(crate::backup::RestorePhase::Running)
     }
 
-    /// Whether a snapshot of the leader's volume can be restored (SPEC §5.6).
+    /// Whether a snapshot of the leader's volume can be restored (SPEC.md §5.6).
     pub fn has_volume_snapshots(&self) -> bool {
         self.backup.as_ref().is_some_and(|it| it.volume_snapshots)
     }
 
-    /// Every setting as a verb gets it (SPEC §6), when the user gave these values.
-    pub fn settings(&self, given: &BTreeMap<String, String>) -> BTreeMap<String, TypedSetting> {
+    /// Returns every setting in its typed form, with the user's values applied (SPEC.md §6).
+    pub fn settings(
+        &self,
+        user_values: &BTreeMap<String, String>,
+    ) -> BTreeMap<String, TypedSetting> {
         let settings = self.config.iter();
         settings
             .map(|(key, setting)| {
                 (
                     key.clone(),
-                    setting.typed(given.get(key).map(String::as_str)),
+                    setting.typed(user_values.get(key).map(String::as_str)),
                 )
             })
             .collect()
     }
 
-    /// The first setting of this kind that has an example, with it (§8): what tests change.
+    /// Returns the key and example value of the first setting that has this `apply` mode and an
+    /// example. Tests change this setting (SPEC.md §8).
     pub fn example(&self, apply: Apply) -> Option<(String, String)> {
         let mut settings = self
             .config
@@ -78,16 +82,16 @@ impl Manifest {
             .find(|component| component.name == name)
     }
 
-    /// The components whose cluster this one may be part of: itself, what it joins, what that
-    /// joins, and so on (SPEC §9.11).
+    /// Returns `component`, followed by the components that it joins, transitively (SPEC.md §9.11).
     pub fn chain<'a>(&'a self, component: &'a str) -> impl Iterator<Item = &'a str> {
-        std::iter::successors(Some(component), |at| {
-            self.component(at).and_then(|known| known.joins.as_deref())
+        std::iter::successors(Some(component), |current| {
+            self.component(current)
+                .and_then(|known| known.joins.as_deref())
         })
     }
 
-    /// The last of the chain: the same for all components of one engine's cluster, and for no
-    /// others.
+    /// Returns the last component of [`Self::chain`]. Two components have the same root exactly
+    /// when they belong to the same engine cluster.
     pub fn top<'a>(&'a self, component: &'a str) -> &'a str {
         self.chain(component).last().unwrap_or(component)
     }
@@ -107,7 +111,7 @@ impl Manifest {
             .unwrap_or_default()
     }
 
-    /// How applications connect, with TLS or without.
+    /// Returns the binding, with the overrides from `tls` applied if `is_encrypted` is set.
     pub fn binding_with(&self, is_encrypted: bool) -> Binding {
         let mut binding = self.binding.clone();
         if let Some(tls) = self.tls.clone().filter(|_| is_encrypted) {
@@ -117,7 +121,7 @@ impl Manifest {
         binding
     }
 
-    /// The port on which the engine tells clients the members' `advertised` addresses, if it does.
+    /// Returns the port on which the engine announces the members' `advertised` addresses, if any.
     pub fn advertised_port(&self) -> Option<&Port> {
         let discovery = self
             .discovery

@@ -1,7 +1,7 @@
-//! `/db/manifest.yaml`: everything about a database type that is data (SPEC §3).
+//! `/db/manifest.yaml`: the declarative description of a database type (SPEC.md §3).
 //!
-//! Unknown fields are ignored, so that an older operator can read a newer minor version; unknown
-//! enum values are refused.
+//! Unknown fields are ignored, so that an older operator can read a newer minor version. Unknown
+//! enum values are rejected.
 
 use std::collections::BTreeMap;
 
@@ -18,26 +18,26 @@ use crate::refusal::Refusals;
 use crate::tls::Tls;
 use crate::verb::{Verb, VerbOverride};
 
-/// The manifest of a database image.
+/// The manifest of a database image (SPEC.md §3).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     /// Version of the standard that the image is written for, e.g. `"0.2"`.
     pub standard: String,
-    /// Name of the engine, e.g. `acme`: lower case letters, digits, dashes.
+    /// Name of the engine, e.g. `acme`: lowercase letters, digits, dashes.
     pub engine: String,
     /// Version of the engine, e.g. `2.11.3`.
     pub version: String,
-    /// Parts of a cluster; most types have one, named `data`.
+    /// Components of a cluster. Most database types have a single component, named `data`.
     #[serde(default = "default_components")]
     pub components: Vec<Component>,
-    /// Who elects the leader of a group.
+    /// How the leader of a group is elected.
     #[serde(default)]
     pub elections: Elections,
-    /// What an acknowledged write survives; the first is the default of `spec.durability`.
+    /// Supported durability levels. The first is the default for `spec.durability`.
     #[serde(default)]
     pub durability: Vec<Durability>,
-    /// How members come and go.
+    /// How members are added and removed.
     #[serde(default)]
     pub membership: Membership,
     /// Order of a rolling restart.
@@ -51,36 +51,36 @@ pub struct Manifest {
     /// Settings that users may change, by key.
     #[serde(default)]
     pub config: BTreeMap<String, Setting>,
-    /// Secrets that are generated once per cluster and handed to verbs as files.
+    /// Secrets that are generated once per cluster and passed to verbs as files.
     #[serde(default)]
     pub secrets: Vec<SecretSpec>,
     /// How applications connect.
     pub binding: Binding,
-    /// What the engine tells them of its members; absent where they go by the binding alone.
+    /// How the engine announces its members to clients. Absent if clients use only the binding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discovery: Option<Discovery>,
-    /// How they connect with TLS; absent where the image has none.
+    /// How applications connect with TLS. Absent if the image does not support TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// What accounts can be; absent where the image has none.
+    /// Supported account features. Absent if the image does not support accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
     /// Error texts by which tests recognize a refused client.
     #[serde(default, skip_serializing_if = "Refusals::is_empty")]
     pub refusals: Refusals,
-    /// Kinds of objects that people may declare, by the engine's word for them.
+    /// Kinds of objects that users can declare, keyed by the engine's name for each kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, crate::objects::ObjectKind>,
     /// Links to other clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<crate::link::Links>,
-    /// Limits of a start.
+    /// Startup timeout and failure detection.
     #[serde(default)]
     pub startup: Startup,
     /// How the engine is stopped.
     #[serde(default)]
     pub stop: Stop,
-    /// Security needs of the container.
+    /// Security requirements of the container.
     #[serde(default)]
     pub security: Security,
     /// How `role` and `health` are polled.
@@ -89,19 +89,19 @@ pub struct Manifest {
     /// Where the engine's own Prometheus metrics are served.
     #[serde(default)]
     pub metrics: Option<Metrics>,
-    /// How data is backed up; absent where it cannot be.
+    /// How data is backed up. Absent if the image does not support backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// From which other versions members take this one up.
+    /// Supported upgrades from other release lines to this version.
     #[serde(default, skip_serializing_if = "Upgrade::is_absent")]
     pub upgrade: Upgrade,
-    /// What a member gets more of without a restart.
+    /// Resources that can be increased without a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resize: Vec<Resource>,
     /// Tasks of the verb `maintain`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maintenance: Vec<Task>,
-    /// Deviations from the defaults of how verbs are run.
+    /// Overrides of the default execution rules, by verb.
     #[serde(default)]
     pub verbs: BTreeMap<Verb, VerbOverride>,
 }
@@ -110,26 +110,26 @@ fn default_components() -> Vec<Component> {
     vec![Component::default()]
 }
 
-/// A part of a cluster whose members are alike.
+/// A set of identically configured members of a cluster (SPEC.md §1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Component {
-    /// Name; part of members' names when the type has several components.
+    /// Name of the component. It is part of member names, unless it is `data`.
     pub name: String,
     /// Whether a group of this component has a leader.
     pub leader: Leadership,
     /// How many members a group may have.
     pub members: MemberCount,
-    /// Smallest memory of a working member, in bytes.
+    /// Minimum memory that a member needs, in bytes.
     pub minimum_memory_bytes: u64,
-    /// Components that must be ready before this one is founded.
+    /// Components that must be ready before this one is bootstrapped.
     pub depends_on: Vec<String>,
-    /// Component whose cluster the members of this one join: while that has members, this one is
-    /// not founded and its members do not vote (§9.11).
+    /// The component whose engine cluster these members join. If that component has members, this
+    /// one is not bootstrapped and its members do not vote (SPEC.md §9.11).
     pub joins: Option<String>,
-    /// Range of numeric ids, `membership.ids` when absent.
+    /// Range of numeric IDs. Defaults to `membership.ids`.
     pub ids: Option<IdRange>,
-    /// Whether members have no data: no volumes, no prepare, no join.
+    /// Whether members are stateless. They then have no volumes and skip `prepare` and `join`.
     pub stateless: bool,
 }
 
@@ -155,7 +155,7 @@ pub enum Leadership {
     /// Any healthy member serves reads and writes.
     #[default]
     None,
-    /// One group, one leader that takes writes.
+    /// A single group, whose leader accepts writes.
     One,
     /// Several groups (shards), a leader in each.
     PerShard,
@@ -165,11 +165,11 @@ pub enum Leadership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberCount {
-    /// Fewest members; 0 for a component that a cluster may do without.
+    /// Minimum number of members. Use 0 for an optional component.
     pub min: u32,
-    /// Members when the user says nothing, of this component's own number where `min` is 0.
+    /// Default number of members. If `min` is 0, only a count set for this component overrides it.
     pub default: u32,
-    /// Most members.
+    /// Maximum number of members.
     pub max: u32,
     /// Whether the number must be odd.
     pub odd: bool,
@@ -186,35 +186,33 @@ impl Default for MemberCount {
     }
 }
 
-/// Who elects a group's leader.
+/// How a group's leader is elected (SPEC.md §5.4).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Elections {
-    /// Nobody: members are equal.
+    /// There is no leader, and all members are equal.
     None,
-    /// The engine itself; `role` reports the outcome.
+    /// The engine elects the leader, and `role` reports the outcome.
     #[default]
     Engine,
-    /// The agents. The engine always starts unable to accept writes; only `promote` makes it
-    /// writable.
+    /// The agents elect the leader. After every start, the engine rejects writes until `promote`.
     Agent,
 }
 
-/// A durability level that the image can keep (SPEC §10).
+/// A durability level that the image guarantees (SPEC.md §10).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Durability {
     /// The level, as users write it in `spec.durability`.
     pub level: DurabilityLevel,
-    /// What a confirming member has done with the write.
+    /// How a member has stored a write when it acknowledges the write.
     pub confirms: Confirms,
-    /// Seconds of acknowledged writes that a failover may lose; absent for levels that lose
-    /// nothing.
+    /// Maximum seconds of acknowledged writes that a failover can lose. Absent for lossless levels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss_bound_seconds: Option<u32>,
 }
 
-/// Durability levels. There is no level that silently degrades.
+/// A durability level. No level silently degrades to a weaker one.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -225,7 +223,7 @@ pub enum DurabilityLevel {
     Async,
 }
 
-/// What confirming a write means on a member.
+/// How a member has stored a write when it acknowledges the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Confirms {
@@ -235,20 +233,21 @@ pub enum Confirms {
     Received,
 }
 
-/// How members come and go.
+/// How members are added and removed (SPEC.md §5.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Membership {
     /// Whether one member or a set of members changes at a time.
     pub change: MembershipChange,
-    /// Whether new members may start beside each other.
+    /// Whether new members can start in parallel.
     pub start: StartOrder,
     /// Whether one member alone can create the engine's cluster.
     pub founding: Founding,
-    /// Whether the engine counts votes: shrinking and disruption then keep a majority of its own
-    /// membership.
+    /// Whether the engine needs a quorum. Scale-down and disruptions then preserve a majority of
+    /// the engine's member list.
     pub quorum: bool,
-    /// Whether a copy of a volume may start in another namespace: the engine uses no peer address stored in its data.
+    /// Whether a copy of a volume may start in another namespace: the engine uses no peer address
+    /// stored in its data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocatable: bool,
     /// Range of the numeric ids that the engine accepts.
@@ -262,7 +261,7 @@ pub enum MembershipChange {
     /// One join or leave at a time.
     #[default]
     One,
-    /// A set at a time.
+    /// Several members can join or leave at a time.
     Set,
 }
 
@@ -270,22 +269,22 @@ pub enum MembershipChange {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum StartOrder {
-    /// Beside each other.
+    /// New members start in parallel.
     #[default]
     Parallel,
-    /// One after the other, each joined before the next starts.
+    /// Each new member must join before the next one starts.
     Serial,
 }
 
-/// Who must run for the engine's cluster to be created.
+/// Which members must be running to bootstrap the engine's cluster (SPEC.md §9.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Founding {
-    /// The founder; the others start when the cluster is there.
+    /// Only the bootstrap member. The other members start once the cluster exists.
     #[default]
     Alone,
-    /// The founder and others, which start beside it: for engines whose cluster is an agreement of
-    /// several members. `found` answers 10 until it is there.
+    /// The bootstrap member and the others start in parallel, for engines that need several members
+    /// to form a cluster. `found` exits with code 10 until the cluster exists.
     Together,
 }
 
@@ -311,7 +310,7 @@ impl Default for IdRange {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Roll {
-    /// Which role goes first.
+    /// Which role restarts first.
     pub order: RollOrder,
 }
 
@@ -334,13 +333,13 @@ pub enum RollOrder {
 pub struct Port {
     /// Name, a Kubernetes port name (at most 15 characters).
     pub name: String,
-    /// Number, 1 to 65535, not 7443 (the agent's).
+    /// Port number, from 1 to 65535. Ports 7443 and 7444 are reserved for the agent.
     #[schemars(range(min = 1, max = 65_535))]
     pub port: u16,
     /// Protocol.
     #[serde(default)]
     pub protocol: Protocol,
-    /// Who connects.
+    /// The kind of traffic that the port serves.
     pub purpose: PortPurpose,
 }
 
@@ -356,11 +355,11 @@ pub enum Protocol {
     Udp,
 }
 
-/// Who connects to a port.
+/// The kind of traffic that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum PortPurpose {
-    /// Applications; part of the Services.
+    /// Application traffic. The port is included in the Services.
     Client,
     /// Members of the same cluster.
     Peer,
@@ -376,15 +375,14 @@ pub enum PortPurpose {
 pub struct Volume {
     /// Name; `data` by convention for the first.
     pub name: String,
-    /// Absolute mount path. The engine keeps its files in a subdirectory; `.backlot` at the root is
-    /// the agent's.
+    /// Absolute mount path. The engine must use a subdirectory; `.backlot` belongs to the agent.
     pub path: String,
-    /// Whether the engine takes up a grown volume while it runs.
+    /// When the engine can use the additional space after a volume expansion.
     #[serde(default)]
     pub grow: Grow,
 }
 
-/// When a grown volume is taken up.
+/// When the engine can use the additional space after a volume expansion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Grow {
@@ -395,11 +393,11 @@ pub enum Grow {
     Restart,
 }
 
-/// Limits of a start.
+/// Startup timeout and failure detection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Startup {
-    /// Seconds after which an engine that answers no `health` is stopped and started again.
+    /// Seconds after which the engine is restarted if `health` has not yet reported `up`.
     pub max_seconds: u32,
     /// Texts that the engine prints when it cannot start because its data is corrupt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -419,9 +417,9 @@ impl Default for Startup {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Stop {
-    /// Signals in order; after the last one's time `SIGKILL` follows.
+    /// Signals to send, in order. `SIGKILL` follows when the last step times out.
     pub sequence: Vec<StopSignal>,
-    /// Exit codes that count as a clean stop, beside 0 and death by a signal of the sequence.
+    /// Exit codes that count as a clean stop, besides 0 and termination by a signal in `sequence`.
     pub ok_exit_codes: Vec<i32>,
 }
 
@@ -444,7 +442,7 @@ impl Stop {
     }
 }
 
-/// One step of a stop.
+/// One step of the shutdown sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopSignal {
@@ -468,13 +466,14 @@ pub enum Signal {
     Quit,
 }
 
-/// Security needs of the container. The root file system is read-only, always.
+/// Security requirements of the container. The root file system is always read-only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Security {
-    /// Writable directories (emptyDir), e.g. `/tmp`. `/run/db` is always there, in memory.
+    /// Writable directories (emptyDir), e.g. `/tmp`. `/run/db` is always available, in memory.
     pub scratch: Vec<String>,
-    /// Minimum size of `/dev/shm`, which grows with the memory limit; 0 leaves the runtime's default.
+    /// Minimum size of `/dev/shm`, which grows with the memory limit; 0 leaves the runtime's
+    /// default.
     pub shared_memory_bytes: u64,
     /// Numeric user id when the platform assigns none; must not be 0.
     pub uid: Option<u32>,
@@ -484,7 +483,7 @@ pub struct Security {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Poll {
-    /// Seconds between polls while the member is settled; the agent polls faster during changes.
+    /// Seconds between polls while the member is stable; the agent polls faster during changes.
     pub seconds: u32,
 }
 

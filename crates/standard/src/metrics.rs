@@ -1,9 +1,10 @@
-//! The engine's own metrics: where they are served, and which of them people look at first (SPEC §3).
+//! The engine's metrics endpoint and dashboard panels (SPEC.md §3).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where the engine's own metrics are served, in Prometheus' text format, also to `localhost`.
+/// The engine's metrics endpoint. It uses the Prometheus text format and must also be reachable on
+/// `localhost`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Metrics {
@@ -12,7 +13,7 @@ pub struct Metrics {
     /// HTTP path.
     #[serde(default = "default_path")]
     pub path: String,
-    /// What a dashboard shows of them.
+    /// The panels to show on a dashboard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub panels: Vec<Panel>,
 }
@@ -21,33 +22,33 @@ fn default_path() -> String {
     "/metrics".to_owned()
 }
 
-/// One metric over time, summed for each member.
+/// A dashboard panel that graphs one metric, summed per member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Panel {
-    /// For people.
+    /// Title of the panel.
     pub title: String,
     /// Name of the metric.
     pub metric: String,
-    /// Whether it is a counter, of which the increase per second is shown.
+    /// Whether the metric is a counter, shown as a per-second rate.
     #[serde(default)]
     pub rate: bool,
-    /// What it counts.
+    /// The unit of the metric.
     #[serde(default)]
     pub unit: Unit,
 }
 
-/// What a metric counts.
+/// The unit of a metric.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Unit {
-    /// Things or events.
+    /// A count of items or events.
     #[default]
     Number,
     /// Bytes.
     Bytes,
     /// Seconds.
     Seconds,
-    /// Thousandths of a second.
+    /// Milliseconds.
     Milliseconds,
 }

@@ -1,4 +1,4 @@
-//! Objects of an engine that people declare, such as topics: what an image offers, is asked, and answers (SPEC §5.10).
+//! Declaratively managed objects inside an engine, such as topics (SPEC.md §5.10).
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Setting;
 
-/// A kind of object.
+/// A kind of object that users can declare (SPEC.md §5.10).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectKind {
-    /// One sentence for people.
+    /// A one-sentence description for users.
     pub description: String,
-    /// What people may set, by key; of a setting only its type and limits count.
+    /// The object's settings, by key. Only their types and limits are used.
     #[serde(default)]
     pub config: BTreeMap<String, Setting>,
 }
@@ -21,25 +21,25 @@ pub struct ObjectKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ObjectAct {
-    /// Change nothing.
+    /// Read the object without changing it.
     Read,
-    /// Make it if it is not there.
+    /// Create the object if it does not exist.
     Create,
-    /// Make it, or give it the settings.
+    /// Create the object or update its settings.
     Apply,
-    /// Remove it with its data.
+    /// Delete the object and its data.
     Drop,
 }
 
-/// Output of `object`: how it is afterwards.
+/// Output of `object`: the state of the object after the call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectOutput {
-    /// Whether the engine has it.
+    /// Whether the object exists in the engine.
     pub exists: bool,
-    /// What the engine tells it by from an earlier or later one of the same name.
+    /// An ID that distinguishes the object from earlier or later objects with the same name.
     #[serde(default)]
     pub id: String,
-    /// Its settings in force, as texts in the units of `params.config`.
+    /// The object's effective settings, as strings in the units of `params.config`.
     #[serde(default)]
     pub values: BTreeMap<String, String>,
 }

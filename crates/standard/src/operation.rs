@@ -1,7 +1,7 @@
-//! One-shot acts that the operator asks of an agent (SPEC appendix A).
+//! One-time operations that the operator requests from an agent (SPEC.md, appendix A).
 //!
-//! Every operation has an id. The agent journals id and outcome on the volume, so that an operation
-//! asked again after a lost reply runs at most once to success, and its outcome can be read again.
+//! The agent journals each operation's ID and outcome on the volume. An operation that is retried
+//! after a lost response therefore succeeds at most once, and its outcome can be read again.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,26 +11,26 @@ use crate::request::CallReason;
 use crate::result::{Exit, VerbResult};
 use crate::verb::Verb;
 
-/// `POST /v1/operations`.
+/// The request body of `POST /v1/operations`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationRequest {
-    /// At most 200 characters, `[A-Za-z0-9._/-]`. The same id always means the same act.
+    /// Idempotency key: at most 200 characters of `[A-Za-z0-9._/-]`. The same ID always identifies
+    /// the same action.
     pub id: String,
-    /// Epoch of the operator's leadership; the agent refuses an older one than it has seen (HTTP
-    /// 409).
+    /// Epoch of the operator's leadership. The agent returns HTTP 409 if it has seen a newer epoch.
     pub operator_epoch: u64,
-    /// View that the operator decided on; the agent refuses when its own is older (HTTP 409), so
-    /// that the verb knows the same members.
+    /// Generation of the view on which the operator based the request. The agent returns HTTP 409
+    /// if its own view is older, so that the verb never sees an outdated member list.
     pub view_generation: u64,
-    /// What to do.
+    /// The action to perform.
     pub act: Act,
-    /// Why.
+    /// The reason for the operation.
     pub reason: CallReason,
-    /// Member acted on, when not the receiver.
+    /// ID of the target member, if it is not the member that receives the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    /// A healthy peer to work through.
+    /// ID of a healthy member through which the verb can reach the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// The verb's parameters.
@@ -42,8 +42,8 @@ pub struct OperationRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", tag = "kind", content = "verb")]
 pub enum Act {
-    /// Runs a verb of the image. `found` includes what belongs to founding: prepare, render, start,
-    /// promote.
+    /// Runs a verb of the image. `found` also runs the other bootstrap steps: `prepare`, `render`,
+    /// the engine start and `promote`.
     Verb(Verb),
     /// Stops the engine gracefully and starts it again with freshly rendered files.
     Restart,
@@ -51,17 +51,17 @@ pub enum Act {
     Stop,
 }
 
-/// Answer of `POST /v1/operations` and `GET /v1/operations/{id}`.
+/// The response body of `POST /v1/operations` and `GET /v1/operations/{id}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationReport {
-    /// The operation.
+    /// ID of the operation.
     pub id: String,
-    /// Where it is.
+    /// The state of the operation.
     pub state: OperationState,
-    /// How often the verb was called.
+    /// Number of times that the verb was called.
     pub attempts: u32,
-    /// Exit of the last call, when there was one.
+    /// Exit status of the last call, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<Exit>,
     /// Result of the last call.
@@ -69,14 +69,14 @@ pub struct OperationReport {
     pub result: VerbResult,
 }
 
-/// Where an operation is.
+/// The state of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OperationState {
-    /// At work, or to be called again by the agent (*pending*, *later*, *busy*).
+    /// The verb is running, or the agent will call it again (*pending*, *later*, *busy*).
     Running,
-    /// Done: the target state was read.
+    /// The operation succeeded, and the target state was verified.
     Done,
-    /// Ended without success; asking again with the same id starts another attempt.
+    /// The operation failed. Another request with the same ID starts a new attempt.
     Failed,
 }

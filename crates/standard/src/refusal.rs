@@ -1,4 +1,4 @@
-//! Lets tests distinguish a refused client from one that failed for another reason (§2).
+//! Lets tests distinguish a refused client from one that failed for another reason (SPEC.md §2).
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -29,12 +29,13 @@ pub enum Refusal {
 pub struct Refusals(BTreeMap<Refusal, Vec<String>>);
 
 impl Refusals {
-    /// Whether the image lists none.
+    /// Whether the image lists no refusal texts.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Checks that a client was refused as expected. If the image lists no text, any failure counts.
+    /// Checks that a client was refused as expected. If the image lists no text, any failure
+    /// counts.
     ///
     /// # Errors
     /// The client succeeded, or failed for another reason.
@@ -58,7 +59,8 @@ impl Refusals {
     }
 }
 
-/// Whether a workload's output counts at least one record as `missing`, which needs a server's answer.
+/// Whether a workload's output counts at least one record as `missing`, which needs a server's
+/// answer.
 pub fn reports_missing_records(output: &str) -> bool {
     let mut counts = output.split(r#""missing":"#).skip(1);
     counts.any(|it| matches!(it.trim_start().chars().next(), Some('1'..='9')))

@@ -1,4 +1,4 @@
-//! What a verb is told: the JSON file `$DB_REQUEST` (SPEC §6).
+//! The input of a verb: the JSON file `$DB_REQUEST` (SPEC.md §6).
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use crate::manifest::DurabilityLevel;
 use crate::tls::Stage;
 use crate::verb::Verb;
 
-/// A verb's request.
+/// The input of a verb (SPEC.md §6).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
-    /// Version of the standard that the caller speaks.
+    /// Version of the standard that the caller implements.
     pub standard: String,
     /// The verb called.
     pub verb: Verb,
-    /// Stays the same when the call is repeated after a lost reply or *pending*.
+    /// ID of the operation. It stays the same for retries after a lost response or *pending*.
     pub operation_id: String,
     /// 1 for the first call with this operation id.
     pub attempt: u32,
@@ -31,26 +31,26 @@ pub struct Request {
     /// Id of the member on which the verb runs; its entry is in `members`.
     #[serde(rename = "self")]
     pub self_id: String,
-    /// Every member that the operator knows, of all components, dead and leaving ones too.
+    /// All known members of all components, including dead and leaving members.
     pub members: Vec<Member>,
-    /// Where the group is and where it goes.
+    /// The current and desired membership of the group.
     pub plan: Plan,
-    /// What this member should be.
+    /// The desired role of this member.
     pub intent: Intent,
-    /// Id of the member acted on, when it is not `self`.
+    /// ID of the target member, if it is not `self`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
-    /// Id of a healthy peer to work through.
+    /// ID of a healthy member through which the verb can reach the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// The container's limits.
     pub resources: Resources,
-    /// What has happened on the member's first volume.
+    /// The history of the member's first volume.
     #[serde(default)]
     pub volume: VolumeHistory,
-    /// Every setting that the user gave, as written.
+    /// The settings that the user specified, as written.
     pub config: BTreeMap<String, String>,
-    /// Every setting of the manifest by key, typed: what the engine is to have.
+    /// The desired, typed value of every setting in the manifest, by key.
     #[serde(default)]
     pub settings: BTreeMap<String, TypedSetting>,
     /// The settings with which the engine was started or last reconfigured; absent before the first
@@ -60,13 +60,13 @@ pub struct Request {
     /// The durability level that the user chose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// How far the engine is to be with TLS.
+    /// The desired TLS stage.
     #[serde(default)]
     pub tls: Stage,
-    /// Every account.
+    /// The desired state of all accounts.
     #[serde(default)]
     pub accounts: Vec<Account>,
-    /// The link; absent where the cluster never had one.
+    /// The replication link. Absent if the cluster has never had a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::Link>,
     /// Why the verb is called.
@@ -80,18 +80,19 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Identity of the cluster; a recreated Database has another.
+    /// Unique ID of the cluster. A recreated Database has a different UID.
     pub uid: String,
     /// Name of the Database.
     pub name: String,
     /// Immutable name for the engine: the Database's name and a short part of the uid.
     pub engine_name: String,
-    /// Epoch of this group's leadership; verbs answer 23 to an older one than they have seen.
+    /// Epoch of the group's leadership. A verb that has seen a newer epoch exits with code 23.
     pub epoch: u64,
-    /// Whether the group was founded. An empty volume then never permits founding.
+    /// Whether the group has been bootstrapped. If so, it must never be bootstrapped again, even if
+    /// the volume is empty.
     pub founded: bool,
-    /// Whether this member is the one that founds the group now: true only in calls that belong to
-    /// the founding.
+    /// Whether this member is bootstrapping the group. True only in calls that are part of the
+    /// bootstrap.
     pub founding: bool,
 }
 
@@ -101,95 +102,97 @@ pub struct Cluster {
 pub struct Member {
     /// Identity: `<db>[-<component>][-<shard>]-<ordinal>`, also the pod's name.
     pub id: String,
-    /// Number for engines that want one; never reused while data or registration of its former
-    /// owner exists.
+    /// Numeric ID, for engines that need one. It is never reused while data or a registration of
+    /// the previous owner exists.
     pub numeric_id: u32,
     /// Immutable DNS name, resolvable before the member is ready.
     pub name: String,
-    /// Last known IP address, of another member maybe that of before its last start; never identity.
-    /// Empty while unknown.
+    /// Last known IP address, or empty if unknown. Another member's address may be outdated after a
+    /// restart. Never use the address as an identity.
     #[serde(default)]
     pub address: String,
-    /// `host:port` at which clients outside Kubernetes reach it; only where the engine tells them that, and they are let in.
+    /// The `host:port` at which clients outside Kubernetes reach the member. Set only if the engine
+    /// announces this address and external access is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertised: Option<String>,
-    /// Component.
+    /// Name of the member's component.
     pub component: String,
     /// Shard, 0 for components with one group.
     pub shard: u32,
-    /// Ordinal in its group.
+    /// Ordinal of the member in its group.
     pub ordinal: u32,
-    /// Zone of the node on which its volume was first used. Empty where there are none, and before it is admitted.
+    /// Zone of the node on which the member's volume was first used. Empty if nodes have no zones
+    /// or the member has not been admitted yet.
     #[serde(default)]
     pub zone: String,
-    /// Where it is in its life.
+    /// The member's lifecycle state.
     pub state: MemberState,
-    /// Whether it counts for quorum.
+    /// Whether the member counts towards the quorum.
     pub vote: bool,
-    /// Identity of its volume: a new volume has a new incarnation. Empty while unknown, and for a
-    /// member without volumes; that of `self` is known in every call.
+    /// Identity of the member's volume. A new volume has a new incarnation. Empty if unknown or if
+    /// the member has no volumes. The incarnation of `self` is always known.
     #[serde(default)]
     pub incarnation: String,
-    /// The engine's own id of it, as `found` or `join` answered.
+    /// The engine's own ID for the member, as returned by `found` or `join`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine_id: Option<String>,
 }
 
-/// Where a member is in its life.
+/// The lifecycle state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberState {
-    /// Wanted; waits until the operator admits it.
+    /// The member is waiting for the operator to admit it.
     #[default]
     New,
-    /// Admitted: it may start and join.
+    /// The member has been admitted and may start and join.
     Joining,
     /// Part of the engine's membership.
     Joined,
-    /// `leave` was begun.
+    /// `leave` has started.
     Leaving,
-    /// No longer part of it.
+    /// No longer part of the engine's membership.
     Left,
-    /// Lost with its volume.
+    /// The member and its volume are lost.
     Dead,
 }
 
-/// Where the group is and where it goes.
+/// The current and desired membership of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// Members joined now.
+    /// Number of joined members.
     pub current: u32,
-    /// Members wanted.
+    /// Desired number of members.
     pub target: u32,
-    /// Ids of members that come.
+    /// IDs of the members being added.
     pub joining: Vec<String>,
-    /// Ids of members that go.
+    /// IDs of the members being removed.
     pub leaving: Vec<String>,
 }
 
-/// What a member should be.
+/// The desired role of a member, and its group's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Intent {
-    /// The role wanted of `self`.
+    /// The desired role of `self`.
     pub role: IntentRole,
-    /// Id of the group's leader, when one is decided.
+    /// ID of the group's leader, if one has been chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Epoch in which that leader was decided.
+    /// Epoch in which the leader was chosen.
     pub epoch: u64,
 }
 
-/// The role wanted of a member.
+/// The desired role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum IntentRole {
-    /// Take writes, after `promote`.
+    /// Accept writes, after `promote`.
     Leader,
     /// Follow `intent.leader`.
     Follower,
-    /// Not the caller's decision: members are equal, or the engine elects.
+    /// The caller assigns no role, because members are equal or the engine elects its leader.
     None,
 }
 
@@ -205,16 +208,16 @@ pub struct Resources {
     pub volumes: BTreeMap<String, u64>,
 }
 
-/// What has happened on a volume, whatever it holds now. All are false for a member without
-/// volumes.
+/// The history of a volume, regardless of its current content. All fields are false for a member
+/// without volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VolumeHistory {
-    /// An engine was up with it, or `clone` filled it.
+    /// An engine has come up on the volume, or `clone` has populated it.
     pub started: bool,
-    /// `found` was done on it.
+    /// `found` has completed on the volume.
     pub founded: bool,
-    /// `restore` has put a whole backup on it, which is what the cluster is founded with.
+    /// `restore` has written a complete backup to the volume. The bootstrap must use that data.
     pub restored: bool,
 }
 
@@ -222,9 +225,9 @@ pub struct VolumeHistory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum CallReason {
-    /// The member or cluster is made.
+    /// The member or cluster is being created.
     Create,
-    /// A restart, asked for or after a crash.
+    /// The engine restarts, on request or after a crash.
     Restart,
     /// Settings changed.
     Config,
@@ -238,7 +241,7 @@ pub enum CallReason {
     Delete,
     /// The node is drained.
     Drain,
-    /// A periodic look.
+    /// A periodic poll.
     Poll,
 }
 

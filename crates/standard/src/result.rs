@@ -1,5 +1,5 @@
-//! What a verb answers: its exit code and the JSON file `$DB_RESULT` (SPEC §7), with the outputs of
-//! each verb.
+//! The result of a verb: its exit code, the JSON file `$DB_RESULT` (SPEC.md §7), and the
+//! verb-specific outputs (SPEC.md §5).
 
 use std::collections::BTreeMap;
 
@@ -7,25 +7,26 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A verb's result. Every field may be absent; an absent or empty file is an empty result.
+/// The result of a verb (SPEC.md §7.2). All fields are optional. A missing or empty file is an
+/// empty result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VerbResult {
-    /// Whether something was changed; false when the target state was there already.
+    /// Whether the verb changed anything. False if the target state was already reached.
     pub changed: bool,
     /// The verb's own output, e.g. [`RoleOutput`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Value>,
-    /// How far long work is.
+    /// Progress of long-running work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
-    /// The engine's own handle of a job, given back in `params.handle` at the next call.
+    /// The engine's handle for a job. The next call receives it as `params.handle`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handle: Option<String>,
     /// With exit code 11: when and where to try again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
-    /// With exit code 22: what stands in the way.
+    /// With exit code 22: the objects that block the operation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<Blocker>,
     /// Problems that did not stop the verb. They appear in the database's status and events.
@@ -58,13 +59,13 @@ pub enum Disruption {
     LeaderChange,
 }
 
-/// How far long work is.
+/// Progress of long-running work.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
-    /// 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub fraction: f64,
-    /// One line for people.
+    /// A one-line progress message for users.
     #[serde(default)]
     pub note: String,
 }
@@ -75,77 +76,77 @@ pub struct Progress {
 pub struct Retry {
     /// Seconds to wait.
     pub after_seconds: u32,
-    /// What must be different then.
+    /// The condition for a retry.
     #[serde(default)]
     pub need: RetryNeed,
 }
 
-/// What must be different at the next try.
+/// The condition for retrying a verb.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RetryNeed {
-    /// Time.
+    /// Waiting is sufficient.
     #[default]
     Settle,
-    /// Another address of the member.
+    /// The member needs a different IP address.
     NewAddress,
-    /// Another member to run on.
+    /// The verb must run on a different member.
     OtherMember,
 }
 
-/// An object of the user that stands in the way.
+/// A user's object that blocks an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocker {
     /// The object, e.g. a table or a queue.
     pub object: String,
-    /// Why it blocks.
+    /// Why the object blocks the operation.
     pub reason: String,
-    /// What to do.
+    /// How the user can resolve the problem.
     #[serde(default)]
     pub hint: String,
 }
 
-/// What went wrong.
+/// The error that a failed verb reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerbError {
-    /// CamelCase, stable.
+    /// A stable error code in CamelCase.
     pub code: String,
-    /// One sentence: what, where, what to do. Never a secret.
+    /// One sentence with the object, the problem and the next step. Must not contain secrets.
     pub message: String,
 }
 
-/// Meaning of a verb's exit code.
+/// Meaning of a verb's exit code (SPEC.md §7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Exit {
-    /// 0: the target state was read.
+    /// 0: success; the target state was verified.
     Done,
     /// 10: call again with the same operation id.
     Pending,
-    /// 11: not now; see `retry`.
+    /// 11: retry later; see `retry`.
     Later,
-    /// 12: another call is at work.
+    /// 12: another call is in progress.
     Busy,
-    /// 13: needs the engine stopped, or running.
+    /// 13: the engine must first be stopped or started.
     EngineState,
-    /// 20: the request is wrong.
+    /// 20: the request is invalid.
     Invalid,
     /// 21: not supported by this engine or version.
     Unsupported,
-    /// 22: refused, it would be unsafe; see `blockers`.
+    /// 22: refused as unsafe; see `blockers`.
     Unsafe,
-    /// 23: another identity or a newer epoch owns this.
+    /// 23: the request conflicts with a different identity or a newer epoch.
     Conflict,
     /// 30: failed; nothing was changed.
     Failed,
-    /// 31 and every other code, a signal, a missed deadline: failed; what was changed is unknown.
+    /// 31, any other code, a signal or a timeout: failed, and changes may have been made.
     Unknown,
 }
 
 impl Exit {
-    /// The meaning of a process's exit code; `None` = ended by a signal or the deadline.
+    /// Interprets an exit code. Pass `None` if a signal or a timeout ended the process.
     pub fn from_code(code: Option<i32>) -> Self {
         match code {
             Some(0) => Self::Done,
@@ -163,27 +164,28 @@ impl Exit {
     }
 }
 
-/// Output of `render`.
+/// Output of `render` (SPEC.md §5.1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RenderOutput {
-    /// The engine's program and arguments. Never a secret.
+    /// The engine's program and arguments. Must not contain secrets.
     pub argv: Vec<String>,
-    /// The engine's environment beside `PATH`, `HOME`, `TZ`, `LANG`. Never a secret.
+    /// Environment variables for the engine, in addition to `PATH`, `HOME`, `TZ` and `LANG`. Must
+    /// not contain secrets.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Files to put in place.
+    /// Files for the agent to write.
     #[serde(default)]
     pub files: Vec<RenderedFile>,
 }
 
-/// A file that the agent puts in place.
+/// A file that the agent writes before it starts the engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RenderedFile {
     /// Absolute path: below `/run/db`, or on a volume when `owner` is `engine`.
     pub path: String,
-    /// Text; `${secret:NAME}` is filled with the secret's current value, only below `/run/db`.
+    /// File content. Only under `/run/db`, `${secret:NAME}` expands to the secret's current value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
     /// Instead of `content`: a file that the verb wrote, relative to `$DB_SCRATCH`.
@@ -192,7 +194,7 @@ pub struct RenderedFile {
     /// Octal mode, e.g. `"0600"` (the default).
     #[serde(default = "default_mode")]
     pub mode: String,
-    /// Who writes the file after its first time.
+    /// Whether the agent or the engine maintains the file after it is first written.
     #[serde(default)]
     pub owner: FileOwner,
 }
@@ -201,45 +203,46 @@ fn default_mode() -> String {
     "0600".to_owned()
 }
 
-/// Who owns a rendered file.
+/// The owner of a rendered file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum FileOwner {
-    /// Rewritten at every start.
+    /// The agent rewrites the file at every start.
     #[default]
     Standard,
     /// Written when the verb renders it, rewritten by the engine afterwards.
     Engine,
 }
 
-/// Output of `prepare`: what the volume holds.
+/// Output of `prepare` (SPEC.md §5.1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PrepareOutput {
-    /// What the volume holds.
+    /// The state of the data on the volume.
     pub state: DataState,
-    /// For people.
+    /// An explanation for users.
     #[serde(default)]
     pub message: String,
 }
 
-/// What a member's volume holds.
+/// The state of the data on a member's volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DataState {
-    /// No data. Permits nothing by itself.
+    /// No data. This alone does not permit a bootstrap or a start.
     Fresh,
-    /// Data of this member, fit to start.
+    /// The member's own data, with which the engine can start.
     Existing,
-    /// A clone or join that did not finish; to be cloned again.
+    /// A clone or join did not finish. The data must be cloned again.
     Incomplete,
-    /// Too long offline to rejoin; to be cloned again.
+    /// The data is too old for the member to rejoin, and must be cloned again.
     Stale,
-    /// The member was removed from the cluster; never to be started.
+    /// The member was removed from the cluster. The engine must not start.
     Retired,
-    /// Data of another cluster, member or version; never to be started.
+    /// The data belongs to another cluster, member or version. The engine must not start.
     Foreign,
-    /// Data that cannot be read; never to be started or overwritten.
+    /// The data cannot be read. The engine must not start, and only `clone` with `replace` may
+    /// overwrite the data.
     Unreadable,
 }
 
@@ -252,18 +255,18 @@ pub struct JoinOutput {
     pub engine_id: Option<String>,
 }
 
-/// Output of `role`.
+/// Output of `role` (SPEC.md §5.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RoleOutput {
     /// The role in the group.
     pub role: Role,
-    /// Whether this member takes writes now.
+    /// Whether this member currently accepts writes.
     pub writable: bool,
     /// The engine's term or epoch of leadership, when it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// Position of the data; absent = unknown, which is not 0.
+    /// Replication position of the data. Absent means unknown, which is different from 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
 }
@@ -272,11 +275,11 @@ pub struct RoleOutput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Role {
-    /// Takes writes, or would.
+    /// Leads the group, whether or not it currently accepts writes.
     Leader,
     /// Follows a leader.
     Follower,
-    /// Equal among equals.
+    /// One of several equal members in a group without a leader.
     Peer,
     /// Runs without a vote.
     Observer,
@@ -290,26 +293,26 @@ pub enum Role {
 pub struct Position {
     /// Monotonic within one history.
     pub offset: u64,
-    /// Opaque name of the history; offsets of different histories do not compare.
+    /// Opaque name of the history; offsets of different histories are not comparable.
     #[serde(default)]
     pub history: String,
 }
 
-/// Output of `health`.
+/// Output of `health` (SPEC.md §5.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthOutput {
-    /// The process.
+    /// Health of the engine's process.
     pub process: ProcessHealth,
     /// Whether the member can serve its role now.
     pub ready: bool,
-    /// The engine's verdict on its cluster, as this member sees it.
+    /// Health of the engine's cluster, as seen by this member.
     #[serde(default)]
     pub cluster: ClusterHealth,
-    /// CamelCase reasons for anything that is not well.
+    /// A CamelCase reason for each problem.
     #[serde(default)]
     pub reasons: Vec<String>,
-    /// One line for people.
+    /// A one-line summary for users.
     #[serde(default)]
     pub message: String,
     /// With `stuck`: the seconds since the engine last served a client, if the image knows them.
@@ -321,34 +324,34 @@ pub struct HealthOutput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum ProcessHealth {
-    /// It answers.
+    /// The engine responds.
     Up,
-    /// It is alive and not yet serving: loading, recovering, waiting for peers.
+    /// The engine is running but not serving yet: it is loading, recovering or waiting for peers.
     Starting,
-    /// It does not answer and should be restarted.
+    /// The engine does not respond and should be restarted.
     Hung,
-    /// It answers that it cannot serve any client, and a restart would help.
+    /// The engine responds but cannot serve any client, and a restart would help.
     Stuck,
 }
 
-/// The engine's verdict on its cluster.
+/// Health of the cluster, as reported by the engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum ClusterHealth {
-    /// All is well.
+    /// The cluster is healthy.
     Ok,
-    /// Serves with less redundancy than wanted.
+    /// The cluster is serving with reduced redundancy.
     Degraded,
     /// Some data cannot be served.
     PartlyLost,
-    /// No majority.
+    /// The cluster has no quorum.
     NoQuorum,
-    /// Not known.
+    /// The cluster's health is unknown.
     #[default]
     Unknown,
 }
 
-/// Output of `membership`.
+/// Output of `membership` (SPEC.md §5.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MembershipOutput {
@@ -363,15 +366,15 @@ pub struct MembershipOutput {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EngineMember {
-    /// The standard's member id, when the image can tell; absent for a member that is in no
-    /// request.
+    /// The member's ID, if the image can determine it. Absent if the request does not list the
+    /// member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The engine's own id.
     pub engine_id: String,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub vote: bool,
-    /// Whether the engine sees it alive and in sync; absent = not known.
+    /// Whether the engine considers the member alive and in sync. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up: Option<bool>,
 }
@@ -380,19 +383,19 @@ pub struct EngineMember {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CanDisruptOutput {
-    /// Ids that may go together now; empty with `blockers` in the result.
+    /// IDs of the members that can be disrupted together. If empty, `blockers` gives the reasons.
     pub allowed: Vec<String>,
 }
 
-/// Output of `reconfigure`.
+/// Output of `reconfigure` (SPEC.md §5.5).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReconfigureOutput {
     /// Values read back from the engine, for keys in `request.config`.
     pub values: BTreeMap<String, String>,
-    /// Keys whose wanted value waits for a restart.
+    /// Keys whose desired value takes effect only after a restart.
     pub pending_restart: Vec<String>,
-    /// With TLS: SHA-256 of the certificate that the port for applications serves now, in lower case hex.
+    /// With TLS: SHA-256 of the certificate currently served on the client port, in lowercase hex.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
 }

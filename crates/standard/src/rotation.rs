@@ -1,4 +1,5 @@
-//! Rotation of a cluster's own secrets, and of the keys between operator and agents (SPEC §5.11).
+//! Rotation of a cluster's own secrets, and of the keys between operator and agents (SPEC.md
+//! §5.11).
 
 use std::fmt::Write as _;
 
@@ -6,51 +7,52 @@ use ring::digest::{Context, SHA256};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The files that a secret may have.
+/// File names of the versions that a secret can have.
 pub const VERSIONS: [&str; 3] = ["current", "next", "previous"];
 
-/// How an engine gets from one value of a secret to the next.
+/// How an engine switches from the old value of a secret to the new one (SPEC.md §5.11).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Method {
-    /// It takes both for a while.
+    /// The engine accepts both values during the rotation.
     Overlap,
-    /// It takes one, and then the other.
+    /// The engine accepts only one value at a time.
     Cutover,
 }
 
-/// What members are to confirm.
+/// The rotation step that members must apply and confirm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RotationView {
     /// `params.phase` of `rotate-secret`; absent while only the agents' keys change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// The secrets that change.
+    /// Names of the secrets being rotated.
     pub names: Vec<String>,
-    /// [`digest`] of the files that a member must have first.
+    /// [`digest`] of the files that a member must have before it applies the step.
     pub digest: String,
 }
 
-/// What a member has done about a [`RotationView`].
+/// The result of applying a [`RotationView`] on a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedRotation {
-    /// Its digest.
+    /// [`RotationView::digest`] of the step.
     pub digest: String,
-    /// Why `rotate-secret` is not done; absent when it is.
+    /// Why `rotate-secret` has not succeeded. Absent on success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// SHA-256, in lower case hex, of whom agents trust and of these secrets, which `read` gives by name and version.
+/// Returns the SHA-256 of the agents' CA bundle and the named secrets, in lowercase hex. `read`
+/// returns a secret's value by name and version.
 pub fn digest(
-    authorities: &[u8],
+    ca_bundle: &[u8],
     names: &[String],
     read: impl Fn(&str, &str) -> Option<Vec<u8>>,
 ) -> String {
     let mut hash = Context::new(&SHA256);
-    hash.update(authorities);
+    hash.update(ca_bundle);
     for (name, version) in names.iter().flat_map(|name| VERSIONS.map(|it| (name, it))) {
         hash.update(format!("\0{name}/{version}\0").as_bytes());
         hash.update(&read(name, version).unwrap_or_default());

@@ -1,8 +1,10 @@
-//! Secrets that change while members run, as part of the view (SPEC appendix A, ADR 21): they arrive together with what
-//! they belong to, and lie on volumes only encrypted.
+//! Encryption of the secrets in the cluster view (SPEC.md, appendix A; ADR 21).
 //!
-//! Invariants: the same files give the same bytes, as a view must; every key is derived from what it encrypts, so none
-//! encrypts two texts and the nonce can be constant.
+//! Secrets that change at runtime are part of the view. They arrive atomically with the
+//! configuration that uses them, and are stored on volumes only in encrypted form.
+//!
+//! Invariants: encryption is deterministic, because the view must be. Every key is derived from the
+//! content that it protects, so no key encrypts two plaintexts and the nonce can be constant.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-/// Stands before the name of a key that a rotation is about to use, or has just replaced.
+/// Name prefix of a key that a rotation is about to activate or has just replaced.
 pub const OTHER: &str = "other.";
 
 /// Content of files below `$DB_SECRETS`, by directory and name.
@@ -23,13 +25,16 @@ pub type Files = BTreeMap<String, BTreeMap<String, String>>;
 pub struct Sealed {
     /// The files as JSON, encrypted, in base64.
     pub content: String,
-    /// The key to that, encrypted for each member.
+    /// The content key, encrypted separately for each member, by member ID.
     pub keys: BTreeMap<String, String>,
 }
 
 impl Sealed {
-    /// Seals files for members, each given by its id and the bytes of its private key; amid a rotation once more, with [`OTHER`]
-    /// before its id. `secret` is known to none of them.
+    /// Encrypts `files` for `members`, which are pairs of member ID and private key.
+    ///
+    /// During a rotation, list each member's second key as well, with [`OTHER`] before the ID.
+    /// `secret` must be unknown to all members. Returns `None` if serialization or encryption
+    /// fails.
     pub fn new<'a>(
         files: &Files,
         secret: &[u8],
@@ -38,18 +43,26 @@ impl Sealed {
         let text = serde_json::to_vec(files).ok()?;
         let key = derive(secret, &text);
         let content = encrypt(key.as_ref(), text)?;
-        let wrapped = members.map(|(member, own)| {
-            let own = derive(own, content.as_bytes());
-            Some((member.into(), encrypt(own.as_ref(), key.as_ref().to_vec())?))
+        let wrapped = members.map(|(member, member_key)| {
+            let member_key = derive(member_key, content.as_bytes());
+            Some((
+                member.into(),
+                encrypt(member_key.as_ref(), key.as_ref().to_vec())?,
+            ))
         });
         let keys = wrapped.collect::<Option<_>>()?;
         Some(Self { content, keys })
     }
 
-    /// The files; `None` unless they were sealed for this member with this private key.
-    pub fn open(&self, member: &str, own: &[u8]) -> Option<Files> {
-        let own = derive(own, self.content.as_bytes());
-        let unwrap = |prefix| decrypt(own.as_ref(), self.keys.get(&format!("{prefix}{member}"))?);
+    /// Decrypts the files. Returns `None` unless they were sealed for this member and private key.
+    pub fn open(&self, member: &str, member_key: &[u8]) -> Option<Files> {
+        let member_key = derive(member_key, self.content.as_bytes());
+        let unwrap = |prefix| {
+            decrypt(
+                member_key.as_ref(),
+                self.keys.get(&format!("{prefix}{member}"))?,
+            )
+        };
         let key = ["", OTHER].into_iter().find_map(unwrap)?;
         serde_json::from_slice(&decrypt(&key, &self.content)?).ok()
     }
@@ -85,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_open_it_and_an_earlier_key_opens_no_later_content() {
+    fn only_members_can_decrypt_and_content_keys_are_not_reused() {
         let files =
             |password: &str| Files::from([("d".into(), [("f".into(), password.into())].into())]);
         let members = [("m-0", &b"zero"[..]), ("m-1", b"one")];

@@ -1,4 +1,4 @@
-//! How an engine numbers its log segments (SPEC §5.6).
+//! How an engine numbers its log segments (SPEC.md §5.6).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 const NUMBER: char = '#';
 const TIMELINE: char = '@';
 
-/// Patterns for the names in a spool. `#` is an uppercase hexadecimal digit of the segment's number, and `@` is
-/// one of its timeline.
+/// Patterns for the names in a spool. `#` is an uppercase hexadecimal digit of the segment's
+/// number, and `@` is one of its timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentNames {
     /// Name of a segment. Consecutive segments have consecutive numbers.
@@ -15,7 +15,8 @@ pub struct SegmentNames {
     /// Name of the file that recovery needs to switch to a timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
-    /// The value at which the last run of `#` returns to zero and carries. By default it uses all values.
+    /// The value at which the last run of `#` returns to zero and carries. By default it uses all
+    /// values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollover: Option<u64>,
 }
@@ -86,8 +87,8 @@ fn fill(pattern: &str, mut timeline: u64, mut number: u64) -> String {
     name.into_iter().collect()
 }
 
-/// Whether a segment of a log may be named so: 1 to 128 of `A-Z a-z 0-9 . _ -`, no dot first.
+/// Whether `name` is a valid segment name: 1 to 128 of `A-Z a-z 0-9 . _ -`, without a leading dot.
 pub fn is_segment_name(name: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_plain)
+    let is_valid_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_valid_byte)
 }

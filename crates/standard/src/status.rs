@@ -1,5 +1,5 @@
-//! What an agent reports (SPEC appendix A): `GET /v1/status`, and a line on every change of `GET
-//! /v1/watch`.
+//! The member status that an agent reports (SPEC.md, appendix A). `GET /v1/status` returns it, and
+//! `GET /v1/watch` streams one line per change.
 
 use std::collections::BTreeMap;
 
@@ -14,79 +14,81 @@ use crate::result::{DataState, Disruption, HealthOutput, RoleOutput};
 use crate::rotation::AppliedRotation;
 use crate::tls::AppliedTls;
 
-/// A member as its agent sees it.
+/// The status of a member, as reported by its agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// Version of the standard that the agent speaks.
+    /// Version of the standard that the agent implements.
     pub standard: String,
-    /// Rises with every change of this report within one `boot_id`.
+    /// Increases with every status change within one `boot_id`.
     pub revision: u64,
-    /// Random name of this run of the container.
+    /// Random ID of this run of the container.
     pub boot_id: String,
-    /// Version and SHA-256 of the running pilot.
+    /// Version and SHA-256 of the running agent runtime.
     pub agent: AgentBuild,
     /// The member's id.
     pub member: String,
     /// The cluster's UID.
     pub cluster_uid: String,
-    /// Identity of the volume, made by the agent when it first saw it empty; absent without a
-    /// volume.
+    /// Identity of the volume, generated when the agent first found it empty. Absent if the member
+    /// has no volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
-    /// Present address.
+    /// The member's current IP address.
     pub address: String,
-    /// Generation of the view held; absent before the first.
+    /// Generation of the agent's current view. Absent until the first view arrives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_generation: Option<u64>,
-    /// `digest` of the view held; absent before the first.
+    /// `digest` of the agent's current view. Absent until the first view arrives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_digest: Option<String>,
-    /// Highest epoch of an operator that this agent has seen; an operator below it is refused.
+    /// Highest operator epoch that the agent has seen. Requests with a lower epoch are rejected.
     #[serde(default)]
     pub seen_epoch: u64,
-    /// The engine.
+    /// The state of the engine's process.
     pub engine: EngineStatus,
-    /// What `prepare` said last.
+    /// The latest result of `prepare`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<DataState>,
-    /// Last answer of `role`; absent = unknown (engine not running, verb failed, answer too old).
+    /// The latest output of `role`. Absent if the engine is not running, the verb failed or the
+    /// output is stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<RoleOutput>,
-    /// Newest election that the member knows of, where members elect.
+    /// The latest election known to the member, if the agents elect the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election: Option<ElectionStatus>,
-    /// Last answer of `health`; absent = unknown.
+    /// The latest output of `health`. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthOutput>,
-    /// Settings.
+    /// The applied and pending configuration.
     pub config: ConfigStatus,
     /// Volumes that are nearly full, by name: the highest mark reached, in percent. The marks are
     /// 80, 90, 95 and the view's `autoGrowPercent`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub nearly_full: BTreeMap<String, u8>,
-    /// Size of the file systems of those, in bytes: a report of before a volume grew tells by it.
+    /// File system size of each nearly full volume, in bytes. The operator uses it to recognize a
+    /// report that predates a volume expansion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub full_at_bytes: BTreeMap<String, u64>,
-    /// Whether a whole backup was restored on the volume.
+    /// Whether a complete backup was restored on the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
-    /// Its spool, while the engine fills one.
+    /// Log archiving status, while the engine spools its log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
     /// The archiver's latest report. Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<crate::backup::ArchiveReport>,
-    /// Its link, if its view has one.
+    /// Link status, if the member's view contains a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,
-    /// What keeps the member from going on, when something does.
+    /// Why the member cannot proceed, if it is blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
     /// Current warnings and risks from the image's verbs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// Operations that are not yet done, and the last ones that ended (at most 8).
+    /// Running operations and the most recently finished ones (at most 8).
     #[serde(default)]
     pub operations: Vec<OperationReport>,
 }
@@ -106,31 +108,31 @@ pub struct Warning {
     pub applies_to: Option<Disruption>,
 }
 
-/// What `backlot-agent status` prints for a person at a member.
+/// The output of `backlot-agent status`: the member's status and resource usage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Inspection {
-    /// The report.
+    /// The member's status.
     pub status: MemberStatus,
-    /// Thousandths of a core that the container used just now.
+    /// Current CPU usage of the container, in millicores.
     pub cpu_millis: Option<u64>,
-    /// Memory that it uses, without files that the kernel can drop.
+    /// Memory usage of the container in bytes, excluding reclaimable page cache.
     pub memory_bytes: Option<u64>,
-    /// What is used of all its volumes.
+    /// Used space on all of the member's volumes, in bytes.
     pub used_bytes: u64,
-    /// What they can hold.
+    /// Total capacity of the member's volumes, in bytes.
     pub volume_bytes: u64,
 }
 
-/// What the members of a group agreed on.
+/// The outcome of a group's leader election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ElectionStatus {
-    /// Number of the election; only ever rises.
+    /// The election term, which never decreases.
     pub term: u64,
-    /// Who won it.
+    /// ID of the elected leader.
     pub leader: String,
-    /// Who votes. A member that is to go must not be among them any more.
+    /// IDs of the voters. A member must leave this list before it can be removed.
     pub voters: Vec<String>,
     /// The leader lease in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -151,74 +153,75 @@ pub struct AgentBuild {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EngineStatus {
-    /// Where it is.
+    /// The engine's lifecycle phase.
     pub phase: EnginePhase,
-    /// Starts since the container began.
+    /// Number of engine starts since the container started.
     pub starts: u32,
-    /// Unix seconds of the last start; absent when it never started.
+    /// Time of the last start, in Unix seconds. Absent if the engine has never started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<i64>,
-    /// How it last ended, with the tail of its output.
+    /// The engine's last exit, with the tail of its output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_exit: Option<EngineExit>,
 }
 
-/// Where the engine is.
+/// The lifecycle phase of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum EnginePhase {
-    /// No view yet, or nothing permits a start (see `blocked`).
+    /// No view has arrived yet, or the start is blocked (see `blocked`).
     Waiting,
-    /// `prepare`, `found` or `clone` is at work.
+    /// `prepare`, `found` or `clone` is running.
     Preparing,
-    /// Started, `health` does not answer *up* yet.
+    /// The engine has started, but `health` has not reported `up` yet.
     Starting,
-    /// Up.
+    /// The engine is up.
     Running,
     /// A graceful stop is under way.
     Stopping,
-    /// Stopped on order.
+    /// The engine was stopped on request.
     Stopped,
-    /// Ended by itself; the next start waits for its back-off.
+    /// The engine exited unexpectedly and will be restarted after a backoff.
     Crashed,
 }
 
-/// How the engine ended.
+/// How the engine's process terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EngineExit {
-    /// Exit code, when it exited.
+    /// The exit code, if the process exited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<i32>,
-    /// Signal number, when a signal ended it.
+    /// The signal number, if a signal terminated the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// Unix seconds.
+    /// Time of the exit, in Unix seconds.
     pub at: i64,
-    /// Last lines of its output, at most 2 KiB, without secrets; empty when it had been up, because
-    /// engines print what their users say.
+    /// The last lines of output, at most 2 KiB, with secrets redacted. Empty if the engine had been
+    /// up, because its output can then contain user data.
     pub output_tail: String,
 }
 
-/// Settings of the member.
+/// The applied and pending configuration of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigStatus {
-    /// Generation of the view whose settings the engine was started with or live settings were last
-    /// applied from.
+    /// Generation of the view whose settings were last applied, at a start or by `reconfigure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_generation: Option<u64>,
-    /// Keys whose wanted value waits for a restart; `durability`, `tls` and `exposure` stand for those fields of the spec.
+    /// Keys whose desired value takes effect only after a restart. `durability`, `tls` and
+    /// `exposure` refer to those fields of the spec.
     #[serde(default)]
     pub pending_restart: Vec<String>,
-    /// The user's settings that the running engine has taken up.
+    /// The user's settings that are in effect in the running engine.
     #[serde(default)]
     pub applied: BTreeMap<String, String>,
-    /// Durability that the engine was started with, or that `reconfigure` has applied since. Where members
-    /// elect: what their leader promises of every write, told by the leader only.
+    /// The durability level applied at the start or by `reconfigure`. If the agents elect the
+    /// leader, only the leader reports it, as the level guaranteed for every write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// Memory that the engine was told of after its container got more; absent while it has what it began with.
+    /// The memory limit applied to the engine after an in-place resize, in bytes. Absent if the
+    /// limit has not changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
     /// TLS as `reconfigure` has read it back from the running engine.
@@ -227,37 +230,37 @@ pub struct ConfigStatus {
     /// The `advertised` address that the engine was started with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertised: Option<String>,
-    /// What `account` has done in it last.
+    /// The result of the last `account` call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AppliedAccounts>,
-    /// What it has done about the view's rotation.
+    /// The result of applying the view's rotation step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<AppliedRotation>,
-    /// Why the last `render` or `reconfigure` failed, or why the wanted settings are not in use.
+    /// Why the last `render` or `reconfigure` failed, or why the desired settings are not in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Wanted settings that the engine refused at its start. It runs with the last ones that it
-    /// took until others are wanted or a restart is asked for.
+    /// Desired settings that the engine rejected at startup. The engine runs with the last working
+    /// settings until the desired settings change or a restart is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedSettings>,
 }
 
-/// Settings with which an engine does not come up.
+/// Settings that prevent the engine from starting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedSettings {
-    /// Keys whose wanted value differs from the one in use.
+    /// Keys whose desired value differs from the one in use.
     pub keys: Vec<String>,
-    /// The engine's last words, or those of the verb that refused; without secrets.
+    /// The last output of the engine or of the verb that failed, with secrets redacted.
     pub message: String,
 }
 
-/// Why a member does not go on.
+/// Why a member cannot proceed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocked {
     /// The name of a [`BlockReason`](crate::block_reason::BlockReason).
     pub reason: String,
-    /// What, why and what to do.
+    /// The problem, its cause and the next step.
     pub message: String,
 }

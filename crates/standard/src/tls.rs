@@ -1,42 +1,43 @@
-//! TLS of the engine: what an image offers, what members are told, and what they confirm (SPEC §5.7).
+//! Engine TLS: manifest declarations, desired state and member status (SPEC.md §5.7).
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Directory of the files below `$DB_SECRETS`.
+/// Directory under `$DB_SECRETS` that contains the TLS files.
 pub const DIRECTORY: &str = "tls";
 /// Key and certificate that the engine serves.
 pub const SERVER: &str = "server.pem";
-/// Key and certificate that only members trust, and that never end.
+/// Key and non-expiring certificate for connections between members. Only members trust it.
 pub const PEER: &str = "peer.pem";
-/// Whom members trust; in a binding, whom clients do.
+/// The CA bundle that members trust. In a binding, the CA bundle that clients trust.
 pub const AUTHORITIES: &str = "ca.crt";
 
-/// How applications connect with TLS. What is named here takes the place of the same in `binding`.
+/// How applications connect with TLS (SPEC.md §5.7). `port`, `uri` and `extra` override the same
+/// fields of `binding`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// Name of the port; it may be that of `binding`.
+    /// Name of the TLS port, which may be the same as `binding.port`.
     pub port: String,
-    /// Connection URI with placeholders, which has the client check the certificate.
+    /// Connection URI with placeholders. It must make the client verify the server certificate.
     pub uri: String,
-    /// More keys of the binding.
+    /// Additional binding keys.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
-    /// Stages between which and the one before the engine goes only by a restart.
+    /// Stages that need a restart when the engine moves to them from the preceding stage, or back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Stage>,
-    /// Files that the engine reads only when it starts; it is restarted for another content.
+    /// Files that the engine reads only at startup. The engine is restarted when they change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_at_start: Vec<File>,
-    /// Whether members are safe with an authority in `ca.crt` that signs for strangers, too.
+    /// Whether members remain secure if a CA in `ca.crt` also issues certificates to third parties.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared_authority: bool,
 }
 
-/// A file that members get.
+/// A TLS file that members receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum File {
     /// Key and certificate for clients.
@@ -45,79 +46,80 @@ pub enum File {
     /// Key and certificate for members.
     #[serde(rename = "peer.pem")]
     Peer,
-    /// Whom members trust.
+    /// The CA bundle that members trust.
     #[serde(rename = "ca.crt")]
     Authorities,
 }
 
 impl Tls {
-    /// How many restarts lie between two stages.
+    /// Returns the number of restarts needed to move between two stages, in either direction.
     pub fn restarts_between(&self, one: Stage, other: Stage) -> usize {
         // An engine that started without TLS has read no file.
-        let needs = |it: &Stage| {
+        let needs_restart = |it: &Stage| {
             self.restarts.contains(it) || *it == Stage::Allowed && !self.read_at_start.is_empty()
         };
-        let lies_between = |it: &Stage| one.min(other) < *it && *it <= one.max(other);
+        let is_between = |it: &Stage| one.min(other) < *it && *it <= one.max(other);
         let stages = [Stage::Allowed, Stage::Preferred, Stage::Required];
         stages
             .into_iter()
-            .filter(lies_between)
-            .filter(needs)
+            .filter(is_between)
+            .filter(needs_restart)
             .count()
     }
 
-    /// The stage nearest to `wanted` that an engine has without a restart.
-    pub fn within_reach(&self, started: Stage, wanted: Stage) -> Stage {
+    /// Returns the stage closest to `desired` that an engine can reach from `started` without a
+    /// restart.
+    pub fn within_reach(&self, started: Stage, desired: Stage) -> Stage {
         let all = [
             Stage::Disabled,
             Stage::Allowed,
             Stage::Preferred,
             Stage::Required,
         ];
-        let reached = all
+        let reachable = all
             .into_iter()
             .filter(|it| self.restarts_between(started, *it) == 0);
-        let nearest = reached.min_by_key(|it| (*it as u8).abs_diff(wanted as u8));
+        let nearest = reachable.min_by_key(|it| (*it as u8).abs_diff(desired as u8));
         nearest.unwrap_or(started)
     }
 }
 
-/// How far an engine is with TLS. Members whose stages are neighbours work together.
+/// A stage of enabling TLS. Members in adjacent stages can communicate (SPEC.md §5.7).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Stage {
-    /// It takes and speaks clear text.
+    /// The engine uses only plaintext.
     #[default]
     Disabled,
-    /// It takes both, and speaks clear text to other members.
+    /// The engine accepts plaintext and TLS, and connects to other members in plaintext.
     Allowed,
-    /// It takes both, and speaks TLS to other members.
+    /// The engine accepts plaintext and TLS, and connects to other members with TLS.
     Preferred,
-    /// It takes and speaks TLS only.
+    /// The engine uses only TLS.
     Required,
 }
 
-/// What the view says of TLS. The files are in its sealed part.
+/// The desired TLS state in the cluster view. The files are in the view's `sealed` field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsView {
-    /// The stage that every member is to have.
+    /// The desired stage of every member.
     pub stage: Stage,
-    /// Name of the files' content.
+    /// Digest of the TLS files.
     pub digest: String,
-    /// Unix seconds at which the certificate in [`SERVER`] ends.
+    /// Expiry time of the certificate in [`SERVER`], in Unix seconds.
     pub not_after: i64,
-    /// Its SHA-256, in lower case hex.
+    /// SHA-256 of the certificate in [`SERVER`], in lowercase hex.
     pub server: String,
-    /// That of the one in [`PEER`].
+    /// SHA-256 of the certificate in [`PEER`], in lowercase hex.
     pub peer: String,
-    /// Name of the certificates in [`AUTHORITIES`], whatever their order.
+    /// Digest of the certificates in `ca.crt`, independent of their order.
     #[serde(default)]
     pub authorities: String,
 }
 
-/// What an engine works with.
+/// The TLS state in effect in an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedTls {
@@ -125,13 +127,13 @@ pub struct AppliedTls {
     pub stage: Stage,
     /// [`TlsView::digest`].
     pub digest: String,
-    /// SHA-256 of the certificate that its port serves; absent without TLS.
+    /// SHA-256 of the certificate that the engine serves. Absent if TLS is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
 }
 
 impl TlsView {
-    /// Name of a file's content.
+    /// Returns the digest that identifies the content of `file`.
     pub fn content(&self, file: File) -> &str {
         match file {
             File::Server => &self.server,
@@ -140,13 +142,13 @@ impl TlsView {
         }
     }
 
-    /// Whether [`PEER`] stands in for [`SERVER`] at these Unix seconds: members must know each other also when
-    /// nobody has renewed it.
+    /// Whether the server certificate has expired at `now` (Unix seconds). [`PEER`] then replaces
+    /// [`SERVER`], so that members can still authenticate each other after a missed renewal.
     pub fn has_expired(&self, now: i64) -> bool {
         now >= self.not_after
     }
 
-    /// What an engine is to work with at these Unix seconds.
+    /// Returns the TLS state that an engine should have at `now` (Unix seconds).
     pub fn at(&self, now: i64) -> AppliedTls {
         let served = if self.has_expired(now) {
             &self.peer
@@ -167,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_engine_goes_as_far_as_it_can_without_a_restart() {
+    fn selects_the_closest_stage_that_needs_no_restart() {
         let tls = Tls {
             port: String::new(),
             uri: String::new(),
@@ -176,7 +178,7 @@ mod tests {
             read_at_start: vec![],
             shared_authority: false,
         };
-        for (started, wanted, reached) in [
+        for (started, desired, reachable) in [
             (Disabled, Allowed, Disabled),
             (Allowed, Preferred, Preferred),
             (Allowed, Required, Preferred),
@@ -184,9 +186,9 @@ mod tests {
             (Required, Preferred, Required),
         ] {
             assert_eq!(
-                tls.within_reach(started, wanted),
-                reached,
-                "{started:?} to {wanted:?}"
+                tls.within_reach(started, desired),
+                reachable,
+                "{started:?} to {desired:?}"
             );
         }
         assert_eq!(tls.restarts_between(Required, Disabled), 2);

@@ -1,4 +1,4 @@
-//! The verbs of the standard and the defaults of how each is run (SPEC §5).
+//! The verbs of the standard and the defaults of how each is run (SPEC.md §5).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,48 +23,53 @@ macro_rules! verbs {
 }
 
 verbs! {
-    Render = "render": "Pure: files, arguments and environment of the engine for the wanted state.",
-    Prepare = "prepare": "Before a start: what the volume holds, and repair of what an \
-                          interrupted call of our own left.",
-    Found = "found": "Once per group: create the engine's cluster on the founding member.",
-    Clone = "clone": "Engine stopped: fill an empty volume from another member.",
-    Join = "join": "Make a started member part of the engine's membership.",
-    PostStart = "post-start": "After every start: undo pre-stop, meet changed addresses.",
-    PreStop = "pre-stop": "Before a stop: what a graceful stop needs.",
-    Leave = "leave": "Before a member goes: move its data and duties away, end its membership.",
-    Forget = "forget": "On a survivor: end the membership of a dead or gone member.",
-    Rebalance = "rebalance": "Before and after a change of members: spread data.",
-    Role = "role": "Polled: this member's role, term and position.",
-    Health = "health": "Polled: the process, readiness and the engine's verdict on its cluster.",
-    Membership = "membership": "The engine's own member list.",
-    CanDisrupt = "can-disrupt": "Which of the given members may be disrupted together, or why not.",
-    Switchover = "switchover": "Engines that elect: move the leader.",
-    Fence = "fence": "elections: agent. Cut this member off the stream of the old leader.",
-    Acks = "acks": "elections: agent. Set which members must confirm a write.",
-    Promote = "promote": "elections: agent. Make this member writable in the given epoch.",
-    Demote = "demote": "elections: agent. Stop writes, answer the final position.",
-    Follow = "follow": "elections: agent. Replicate from the given leader.",
-    Salvage = "salvage": "elections: agent. Set diverged data aside.",
-    Reconfigure = "reconfigure": "Apply live settings; answer values read back and keys that wait \
-                                  for a restart.",
-    Account = "account": "Bring all accounts to what is wanted.",
-    Object = "object": "Read, make, change or drop an object that a person has declared.",
+    Render = "render": "Compute the engine's files, arguments and environment, without side \
+         effects.",
+    Prepare = "prepare": "Before each start: report the state of the data and clean up after \
+         interrupted verbs.",
+    Found = "found": "Once per group: create the engine's cluster on the bootstrap member.",
+    Clone = "clone": "Copy data from another member to an empty volume.",
+    Join = "join": "Add a running member to the engine's membership.",
+    PostStart = "post-start": "After each start: undo `pre-stop` and handle changed addresses.",
+    PreStop = "pre-stop": "Prepare the engine for a graceful shutdown.",
+    Leave = "leave": "Move a member's data and roles to other members, then remove it from the \
+         engine's membership.",
+    Forget = "forget": "Remove a dead or deleted member from the engine's membership.",
+    Rebalance = "rebalance": "Redistribute data before and after a membership change.",
+    Role = "role": "Polled: report this member's role, term and position.",
+    Health = "health": "Polled: report process health, readiness and cluster health.",
+    Membership = "membership": "Report the engine's own member list.",
+    CanDisrupt = "can-disrupt": "Report which of the given members can be disrupted together, or \
+         what prevents it.",
+    Switchover = "switchover": "With `elections: engine`: transfer leadership.",
+    Fence = "fence": "With `elections: agent`: stop replicating from the old leader.",
+    Acks = "acks": "With `elections: agent`: set which members must acknowledge a write.",
+    Promote = "promote": "With `elections: agent`: make this member writable in the given epoch.",
+    Demote = "demote": "With `elections: agent`: stop writes and report the final position.",
+    Follow = "follow": "With `elections: agent`: replicate from the given leader.",
+    Salvage = "salvage": "With `elections: agent`: preserve diverged data.",
+    Reconfigure = "reconfigure": "Apply live settings. Report the effective values and the keys \
+         that need a restart.",
+    Account = "account": "Reconcile all accounts with their desired state.",
+    Object = "object": "Read, create, update or drop an object that a user has declared.",
     RotateSecret = "rotate-secret": "Add, use or drop a version of a secret.",
-    Recover = "recover": "After a lost quorum, only on a person's order.",
-    Maintain = "maintain": "A declared maintenance task.",
+    Recover = "recover": "Recover from a loss of quorum, only at a user's request.",
+    Maintain = "maintain": "Run a declared maintenance task.",
     Backup = "backup": "Write a backup to standard output.",
     Restore = "restore": "Read a backup from standard input.",
-    Verify = "verify": "Check all data of a cluster that was restored.",
-    RotateLog = "rotate-log": "End the present segment of the log, so that it can be stored.",
-    LinkApply = "link-apply": "Bring the engine to its part in a link.",
-    LinkFollow = "link-follow": "elections: agent. Lead without taking writes.",
-    LinkSeed = "link-seed": "Replace the data by what a mirror begins with.",
-    LinkStatus = "link-status": "Polled: whether a link's data moves, and where it ends.",
-    UpgradePlan = "upgrade-plan": "Pure: ordered steps of an upgrade.",
-    UpgradeStep = "upgrade-step": "After all members run a new version: have the cluster use its formats.",
+    Verify = "verify": "Check the integrity of all data in a restored cluster.",
+    RotateLog = "rotate-log": "Close the current log segment so that it can be archived.",
+    LinkApply = "link-apply": "Configure the engine for its role in a link.",
+    LinkFollow = "link-follow": "With `elections: agent`: lead without accepting writes.",
+    LinkSeed = "link-seed": "Replace the data with a mirror's initial copy.",
+    LinkStatus = "link-status": "Polled: report a link's replication state and position.",
+    UpgradePlan = "upgrade-plan": "Compute the ordered steps of an upgrade, without side effects.",
+    UpgradeStep = "upgrade-step": "After all members are upgraded: switch the cluster to the new \
+         version's formats.",
 }
 
-/// The agent runs one verb at a time in each lane; lanes run beside each other.
+/// An execution queue for verbs. Each lane runs one verb at a time, and lanes run concurrently
+/// (SPEC.md §4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Lane {
@@ -72,7 +77,7 @@ pub enum Lane {
     Observe,
     /// Start, stop, membership, configuration.
     Lifecycle,
-    /// Long work on data.
+    /// Long-running data operations.
     Data,
     /// Leader changes; pre-empts `data`.
     Election,
@@ -88,7 +93,7 @@ pub enum EngineState {
     Running,
     /// The engine is stopped; the agent stops it first.
     Stopped,
-    /// Either.
+    /// The engine may be running or stopped.
     Any,
 }
 
@@ -96,12 +101,12 @@ pub enum EngineState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RunsOn {
-    /// The member acted on.
+    /// The target member.
     #[serde(rename = "self")]
     Self_,
     /// The leader of the group.
     Leader,
-    /// A healthy member other than the one acted on.
+    /// A healthy member other than the target member.
     Survivor,
     /// Any healthy member.
     Any,
@@ -112,27 +117,27 @@ pub enum RunsOn {
 /// How a verb is run: defaults of the standard, overridden by `manifest.verbs.<verb>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerbRule {
-    /// The lane that it occupies.
+    /// The lane in which the verb runs.
     pub lane: Lane,
-    /// The engine state that it needs.
+    /// The engine state that the verb requires.
     pub engine: EngineState,
-    /// The member that it runs on.
+    /// The member on which the verb runs.
     pub runs_on: RunsOn,
     /// Seconds until the agent kills the call and all its descendants.
     pub timeout_seconds: u32,
-    /// Whether the work may outlast one call: the verb then answers *pending* and is called again.
+    /// Whether the work may outlast one call: the verb then returns *pending* and is called again.
     pub long: bool,
 }
 
-/// An image's deviations from [`Verb::default_rule`].
+/// An image's overrides of a verb's default execution rule (SPEC.md §5).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerbOverride {
-    /// The lane that it occupies.
+    /// The lane in which the verb runs.
     pub lane: Option<Lane>,
-    /// The engine state that it needs.
+    /// The engine state that the verb requires.
     pub engine: Option<EngineState>,
-    /// The member that it runs on.
+    /// The member on which the verb runs.
     pub runs_on: Option<RunsOn>,
     /// Seconds until the agent kills the call and all its descendants (1 to 86400).
     #[schemars(range(min = 1, max = 86_400))]
@@ -147,7 +152,7 @@ impl Verb {
         Self::ALL.iter().copied().find(|verb| verb.name() == name)
     }
 
-    /// How the verb is run when the manifest says nothing (SPEC §5, table).
+    /// Returns the execution rule that applies unless the manifest overrides it (SPEC.md §5).
     #[expect(
         clippy::match_same_arms,
         reason = "one row per kind of verb, as in the specification's table"

@@ -1,8 +1,8 @@
-//! The cluster view: what the operator tells the agents (SPEC appendix A). Signed with the
-//! cluster's key, numbered, newest wins.
+//! The cluster view: the desired state that the operator sends to agents (SPEC.md, appendix A).
+//! Views are signed with the cluster's key and numbered, and the newest view applies.
 //!
-//! A member keeps its last view on its volume, so that it starts again with the operator and the
-//! API server away.
+//! A member stores its latest view on its volume, so that it can restart while the operator and the
+//! API server are unavailable.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +15,18 @@ use crate::rotation::RotationView;
 use crate::sealed::Sealed;
 use crate::tls::TlsView;
 
-/// Everything that the members of a cluster must know about it.
+/// The membership and desired configuration of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterView {
-    /// Version of the standard that the operator speaks.
+    /// Version of the standard that the operator implements.
     pub standard: String,
-    /// Number of the view; a view with a lower number than the one held is refused.
+    /// Sequence number of the view. An agent rejects a view that is older than its current one.
     pub generation: u64,
     /// Epoch of the operator's leadership; a view of an older epoch is refused.
     pub operator_epoch: u64,
-    /// Fingerprint of what the view says, whoever numbered it. Members report it, so that a new
-    /// operator need not give them what they hold.
+    /// Digest of the view's content, independent of generation and epoch. Members report it, so
+    /// that a new operator does not resend an unchanged view.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub digest: String,
     /// Identity of the cluster.
@@ -48,33 +48,33 @@ pub struct ClusterView {
     pub groups: Vec<GroupView>,
     /// Members of every group.
     pub members: Vec<Member>,
-    /// Wanted state by component.
+    /// Desired state by component.
     pub components: BTreeMap<String, ComponentView>,
     /// Chosen durability.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// Whether members put the engine's log into their spools.
+    /// Whether members spool the engine's log for archiving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_archive: bool,
-    /// Whether members that run take a backup: the cluster is new, and no client has been let in.
+    /// Whether running members accept a restore. The cluster is new and not yet open to clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restoring: bool,
-    /// TLS of the engine; absent where the cluster has never had any.
+    /// The desired TLS state. Absent if the cluster has never used TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsView>,
-    /// Accounts.
+    /// The desired state of all accounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<Account>,
-    /// The link; absent where the cluster never had one.
+    /// The replication link. Absent if the cluster has never had a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkView>,
-    /// Keys and passwords of these three.
+    /// The encrypted keys and passwords for `tls`, `accounts` and `link`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
     /// Key of the copy of the cluster's Secret on retained volumes. Agents only store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<String>,
-    /// The step of a rotation that members are to confirm.
+    /// The rotation step that members must apply and confirm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationView>,
     /// SHA-256 of the client certificate that may read metrics, in lower case hex.
@@ -86,39 +86,39 @@ pub struct ClusterView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupView {
-    /// Component.
+    /// Name of the component.
     pub component: String,
-    /// Shard.
+    /// Index of the shard.
     pub shard: u32,
-    /// The member that the operator's durable record names as founder; nobody else ever founds.
+    /// The bootstrap member, as durably recorded by the operator. No other member may bootstrap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founder: Option<String>,
-    /// Whether `found` was done.
+    /// Whether the group has been bootstrapped.
     pub founded: bool,
-    /// The decided leader, for `elections: agent` without `leaseMilliseconds`.
+    /// The assigned leader, for `elections: agent` without `leaseMilliseconds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// With `elections: agent`: the members with a vote elect the leader, who stays one for this long
-    /// without hearing a majority of them.
+    /// With `elections: agent`: the leader lease. If set, the voters elect the leader, which loses
+    /// its role after this long without contact with a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_milliseconds: Option<u64>,
-    /// Epoch of that decision.
+    /// Epoch in which the leader was chosen.
     pub epoch: u64,
-    /// Where the group is and where it goes.
+    /// The current and desired membership of the group.
     pub plan: Plan,
 }
 
-/// What is wanted of every member of a component.
+/// The desired configuration of every member of a component.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ComponentView {
-    /// Settings that the user gave.
+    /// Settings that the user specified.
     pub config: BTreeMap<String, String>,
     /// The container's limits.
     pub resources: Resources,
 }
 
-/// A view as it travels and is stored: the signature covers the exact bytes of `payload`.
+/// A view as it is sent and stored. The signature covers the exact bytes of `payload`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SignedView {

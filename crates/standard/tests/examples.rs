@@ -1,4 +1,4 @@
-//! What the standard shows as an example is right: the example image, and the manifests of the images.
+//! Tests the standard's example image and validates the manifests of the bundled images.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -38,7 +38,7 @@ fn assert_complete(image: &Path) {
         let name = entry.file_name().into_string().unwrap();
         let verb = Verb::from_name(&name)
             .unwrap_or_else(|| panic!("{}: no such verb: {name}", image.display()));
-        // Of what a link leads to.
+        // `fs::metadata` follows symbolic links, so this is the mode of the target.
         let mode = fs::metadata(entry.path()).unwrap().permissions().mode();
         assert!(
             mode & 0o111 == 0o111,
@@ -88,7 +88,7 @@ fn every_image_has_a_manifest_that_passes_the_check() {
     }
 }
 
-/// Runs one verb of the example as the agent would, with a `curl` that answers what the test says.
+/// Runs a verb of the example image as the agent would, with a stub in place of `curl`.
 struct Call {
     directory: tempfile::TempDir,
     env: BTreeMap<&'static str, String>,
@@ -111,7 +111,7 @@ impl Call {
         fs::write(
             &program,
             format!(
-                "#!/bin/sh\nprintf '%s ' \"$@\" > \"{}/asked\"\n{curl}\n",
+                "#!/bin/sh\nprintf '%s ' \"$@\" > \"{}/curl-args\"\n{curl}\n",
                 path.display()
             ),
         )
@@ -135,7 +135,7 @@ impl Call {
         Self { directory, env }
     }
 
-    fn with(mut self, name: &'static str, value: &str) -> Self {
+    fn with_env(mut self, name: &'static str, value: &str) -> Self {
         self.env.insert(name, value.to_owned());
         self
     }
@@ -171,7 +171,7 @@ fn output<T: serde::de::DeserializeOwned>(result: VerbResult) -> T {
 }
 
 #[test]
-fn the_example_renders_and_only_a_founding_call_may_bootstrap() {
+fn example_renders_the_bootstrap_flag_only_during_bootstrap() {
     let call = Call::new("exit 99");
     let (exit, result) = call.verb(Verb::Render);
     assert_eq!(exit, Exit::Done);
@@ -194,7 +194,7 @@ fn the_example_renders_and_only_a_founding_call_may_bootstrap() {
     );
 
     let (_, result) = Call::new("exit 99")
-        .with("DB_FOUNDING", "true")
+        .with_env("DB_FOUNDING", "true")
         .verb(Verb::Render);
     assert_eq!(
         output::<RenderOutput>(result).argv.last().unwrap(),
@@ -203,7 +203,7 @@ fn the_example_renders_and_only_a_founding_call_may_bootstrap() {
 }
 
 #[test]
-fn the_example_tells_no_from_no_answer() {
+fn example_distinguishes_unready_from_unresponsive() {
     let health = |curl: &str| output::<HealthOutput>(Call::new(curl).verb(Verb::Health).1);
     assert!(health("printf 200").ready);
     assert!(!health("printf 503").ready);
@@ -221,7 +221,7 @@ fn the_example_tells_no_from_no_answer() {
 }
 
 #[test]
-fn the_example_takes_already_so_for_done() {
+fn example_join_and_forget_are_idempotent() {
     let join = |code: &str| Call::new(&format!("printf {code}")).verb(Verb::Join);
     let forget = |code: &str| Call::new(&format!("printf {code}")).verb(Verb::Forget);
     for (call, exit, changed) in [
@@ -238,7 +238,7 @@ fn the_example_takes_already_so_for_done() {
     let call = Call::new("printf 201");
     call.verb(Verb::Join);
     assert!(
-        call.read("asked")
+        call.read("curl-args")
             .contains("localhost:4500/raft/members/a-1?address=a-1.a.svc:4501")
     );
 }

@@ -27,7 +27,7 @@ const OPEN: &str = "<!-- generated: verbs (UPDATE_GENERATED=1 cargo test -p back
                     --test generated) -->\n";
 const CLOSE: &str = "<!-- end generated -->";
 
-/// Verbs that the specification defines and 0.1 callers do not call yet.
+/// Verbs that the specification defines but that are not called yet.
 const RESERVED: &[Verb] = &[
     Verb::Switchover,
     Verb::Salvage,
@@ -39,15 +39,15 @@ fn standard_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../standard")
 }
 
-fn write_or_compare(path: &Path, fresh: &str) {
+fn write_or_compare(path: &Path, generated: &str) {
     if std::env::var_os("UPDATE_GENERATED").is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, fresh).unwrap();
+        fs::write(path, generated).unwrap();
         return;
     }
-    let found = fs::read_to_string(path).unwrap_or_default();
+    let on_disk = fs::read_to_string(path).unwrap_or_default();
     assert!(
-        found == fresh,
+        on_disk == generated,
         "{} is stale. Run: UPDATE_GENERATED=1 cargo test -p backlot-standard --test generated",
         path.display()
     );
@@ -73,10 +73,9 @@ fn text(schema: &Schema) -> String {
 }
 
 #[test]
-fn the_manifest_schema_is_fresh() {
+fn manifest_schema_is_up_to_date() {
     let mut schema = schema::<Manifest>("manifest", "Manifest of a database image", |_| ());
-    // A map's keys have no place in the derived schema, but an editor should complete and check
-    // them.
+    // The derived schema omits map keys. Add them so that editors can complete and validate them.
     let names: Vec<&str> = Verb::ALL.iter().map(|verb| verb.name()).collect();
     let verbs = schema
         .pointer_mut("/properties/verbs")
@@ -90,7 +89,7 @@ fn the_manifest_schema_is_fresh() {
 }
 
 #[test]
-fn the_request_schema_is_fresh() {
+fn request_schema_is_up_to_date() {
     let schema = schema::<Request>("request", "Request to a verb", |_| ());
     write_or_compare(
         &standard_dir().join("schemas/request.schema.json"),
@@ -99,7 +98,7 @@ fn the_request_schema_is_fresh() {
 }
 
 #[test]
-fn the_result_schema_is_fresh_and_describes_every_output() {
+fn result_schema_is_up_to_date_and_describes_every_output() {
     let schema = schema::<VerbResult>("result", "Result of a verb", |generator| {
         generator.subschema_for::<RenderOutput>();
         generator.subschema_for::<PrepareOutput>();
@@ -133,10 +132,10 @@ fn the_table_of_verbs_in_the_specification_is_fresh() {
     let text = fs::read_to_string(&path).unwrap();
     let (before, rest) = text
         .split_once(OPEN)
-        .expect("SPEC.md lost the opening marker of its table of verbs");
+        .expect("SPEC.md lacks the opening marker of its table of verbs");
     let (_, after) = rest
         .split_once(CLOSE)
-        .expect("SPEC.md lost the closing marker of its table of verbs");
+        .expect("SPEC.md lacks the closing marker of its table of verbs");
     write_or_compare(
         &path,
         &format!("{before}{OPEN}{}{CLOSE}{after}", verb_table()),
@@ -149,10 +148,10 @@ fn verb_table() -> String {
          |\n|---|---|---|---|---|---|---|\n",
     );
     let words = |value: Value| value.as_str().unwrap().to_owned();
-    let described = serde_json::to_value(schemars::schema_for!(Verb)).unwrap();
+    let verb_schema = serde_json::to_value(schemars::schema_for!(Verb)).unwrap();
     for verb in Verb::ALL {
         let rule = verb.default_rule();
-        let about = described["oneOf"]
+        let variant = verb_schema["oneOf"]
             .as_array()
             .unwrap()
             .iter()
@@ -163,7 +162,7 @@ fn verb_table() -> String {
             table,
             "| {}{dagger} | {} | {} | {} | {} | {} | {} |",
             verb.name(),
-            about["description"].as_str().unwrap(),
+            variant["description"].as_str().unwrap(),
             words(json!(rule.lane)),
             words(json!(rule.engine)),
             words(json!(rule.runs_on)),
@@ -176,7 +175,7 @@ fn verb_table() -> String {
 }
 
 #[test]
-fn every_verb_and_exit_code_has_its_place_in_the_specification() {
+fn specification_documents_every_verb_and_exit_code() {
     let text = fs::read_to_string(standard_dir().join("SPEC.md")).unwrap();
     for verb in Verb::ALL {
         let (plain, reserved) = (
@@ -196,17 +195,17 @@ fn every_verb_and_exit_code_has_its_place_in_the_specification() {
     for code in 0..=64 {
         let exit = Exit::from_code(Some(code));
         let row = format!("| {code} | {} |", json!(exit).as_str().unwrap());
-        let stated = exit != Exit::Unknown || code == 31;
+        let is_documented = exit != Exit::Unknown || code == 31;
         assert_eq!(
             text.contains(&row),
-            stated,
+            is_documented,
             "the row of exit code {code} in §7.1: {row}"
         );
     }
 }
 
-/// Names of fields and values of enumerations anywhere in a schema.
-fn names_in(schema: &Value, names: &mut BTreeSet<String>) {
+/// Collects all field names and enum values in a schema.
+fn collect_names(schema: &Value, names: &mut BTreeSet<String>) {
     match schema {
         Value::Object(object) => {
             if let Some(Value::Object(fields)) = object.get("properties") {
@@ -221,9 +220,11 @@ fn names_in(schema: &Value, names: &mut BTreeSet<String>) {
                     .and_then(Value::as_str)
                     .map(str::to_owned),
             );
-            object.values().for_each(|value| names_in(value, names));
+            object
+                .values()
+                .for_each(|value| collect_names(value, names));
         }
-        Value::Array(values) => values.iter().for_each(|value| names_in(value, names)),
+        Value::Array(values) => values.iter().for_each(|value| collect_names(value, names)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -237,7 +238,7 @@ fn every_field_and_value_of_the_schemas_is_in_the_specification() {
     let mut names = BTreeSet::new();
     for schema in ["manifest", "request", "result"] {
         let path = standard_dir().join(format!("schemas/{schema}.schema.json"));
-        names_in(
+        collect_names(
             &serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap(),
             &mut names,
         );
@@ -252,7 +253,7 @@ fn every_field_and_value_of_the_schemas_is_in_the_specification() {
         .collect();
     assert!(
         missing.is_empty(),
-        "SPEC.md does not say what these are: {missing:?}"
+        "SPEC.md does not document these names: {missing:?}"
     );
 }
 
@@ -268,16 +269,16 @@ fn every_variable_that_a_verb_gets_is_in_the_specification() {
     }))
     .unwrap();
     for (variable, _) in backlot_standard::environment::scalars(&request) {
-        let families = [
+        let prefixes = [
             ("DB_LEADER_", "…"),
             ("DB_SUBJECT_", "…"),
             ("DB_VIA_", "…"),
             ("DB_VOLUME_BYTES_", "<NAME>"),
         ];
-        let family = families
+        let prefix = prefixes
             .iter()
             .find(|(start, _)| variable.starts_with(start));
-        let shown = family.map_or(format!("`{variable}`"), |(start, rest)| {
+        let shown = prefix.map_or(format!("`{variable}`"), |(start, rest)| {
             format!("`{start}{rest}`")
         });
         assert!(text.contains(&shown), "SPEC.md §6.1 lacks {variable}");
@@ -285,7 +286,7 @@ fn every_variable_that_a_verb_gets_is_in_the_specification() {
 }
 
 #[test]
-fn the_specification_is_that_of_this_version() {
+fn specification_version_matches_the_crate() {
     let text = fs::read_to_string(standard_dir().join("SPEC.md")).unwrap();
     assert_eq!(
         text.lines().next(),

@@ -1,4 +1,4 @@
-//! What a manifest may say, and what it means when it says nothing.
+//! Tests manifest validation and defaults.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,81 +12,86 @@ ports: [{name: client, port: 4000, purpose: client}]
 volumes: [{name: data, path: /data}]
 ";
 
-fn manifest(standard: &str, own: &str) -> Manifest {
-    serde_norway::from_str(&format!("standard: '{standard}'\n{ACME}{own}")).unwrap()
+fn manifest(standard: &str, yaml: &str) -> Manifest {
+    serde_norway::from_str(&format!("standard: '{standard}'\n{ACME}{yaml}")).unwrap()
 }
 
 fn problems(standard: &str, binding: &str) -> Vec<String> {
-    let own = format!("binding: {{type: acme, port: client, {binding}}}");
-    let errors = manifest(standard, &own).check();
+    let yaml = format!("binding: {{type: acme, port: client, {binding}}}");
+    let errors = manifest(standard, &yaml).check();
     errors.iter().map(ToString::to_string).collect()
 }
 
 #[test]
-fn a_word_in_braces_that_is_no_placeholder_is_refused_since_0_2() {
-    let wrong = "uri: 'acme://{hostz}', extra: {conf: 'Client { user={user}; };'}";
-    assert_eq!(problems("0.1", wrong), [""; 0]);
-    let said = problems("0.2", wrong);
-    assert_eq!(said.len(), 2, "{said:?}");
+fn unknown_placeholder_is_rejected_since_0_2() {
+    let invalid = "uri: 'acme://{hostz}', extra: {conf: 'Client { user={user}; };'}";
+    assert_eq!(problems("0.1", invalid), [""; 0]);
+    let messages = problems("0.2", invalid);
+    assert_eq!(messages.len(), 2, "{messages:?}");
     assert!(
-        said[0].starts_with("binding.uri: `{hostz}` is no placeholder here; there are {username}")
+        messages[0]
+            .starts_with("binding.uri: `{hostz}` is not a valid placeholder here; use {username}")
     );
-    assert!(said[1].starts_with("binding.extra.conf: `{user}` is no placeholder"));
-    let right =
+    assert!(messages[1].starts_with("binding.extra.conf: `{user}` is not a valid placeholder"));
+    let valid =
         "uri: 'acme://{username}:{password}@{hosts}/{database}', extra: {brace: '{', empty: '{}'}";
-    assert_eq!(problems("0.2", right), [""; 0]);
+    assert_eq!(problems("0.2", valid), [""; 0]);
 }
 
 #[test]
-fn a_list_of_members_needs_to_know_what_one_looks_like() {
+fn members_placeholder_requires_a_member_template() {
     assert_eq!(
         problems("0.2", "uri: '{members}'"),
-        ["binding.uri: `{members}` needs `binding.member`, which says what one member looks like"]
+        ["binding.uri: `{members}` needs `binding.member`, the template for each member"]
     );
-    let one = |member: &str| problems("0.2", &format!("uri: '{{members}}', member: '{member}'"));
-    assert_eq!(one("acme://{username}:{password}@{host}:{port}"), [""; 0]);
-    for of_all in ["{hosts}", "{members}"] {
-        let said = one(of_all);
-        assert!(said[0].starts_with(&format!(
-            "binding.member: `{of_all}` is no placeholder here"
+    let check_member =
+        |member: &str| problems("0.2", &format!("uri: '{{members}}', member: '{member}'"));
+    assert_eq!(
+        check_member("acme://{username}:{password}@{host}:{port}"),
+        [""; 0]
+    );
+    for list_placeholder in ["{hosts}", "{members}"] {
+        let messages = check_member(list_placeholder);
+        assert!(messages[0].starts_with(&format!(
+            "binding.member: `{list_placeholder}` is not a valid placeholder here"
         )));
     }
 }
 
 #[test]
-fn a_secret_is_letters_and_digits_unless_it_says_otherwise() {
-    let own = "secrets: [{name: app}, {name: token, generate: {format: uuid}}]
+fn secrets_are_alphanumeric_by_default() {
+    let yaml = "secrets: [{name: app}, {name: token, generate: {format: uuid}}]
 binding: {type: acme, port: client, uri: 'acme://{hosts}'}";
-    let secrets = manifest("0.2", own).secrets;
-    let usual = Generate {
+    let secrets = manifest("0.2", yaml).secrets;
+    let expected = Generate {
         format: SecretFormat::Alphanumeric,
         length: 32,
     };
-    assert_eq!(secrets[0].generate, usual);
+    assert_eq!(secrets[0].generate, expected);
     assert_eq!(secrets[1].generate.format, SecretFormat::Uuid);
 }
 
 #[test]
-fn founding_together_needs_an_engine_that_runs_and_leads_itself() {
-    let of = |membership: &str, found: &str| {
-        let own = format!(
+fn joint_bootstrap_requires_parallel_start_and_a_running_engine() {
+    let validate = |membership: &str, found: &str| {
+        let yaml = format!(
             "membership: {{founding: together{membership}}}\nverbs: {{found: {{{found}}}}}\n\
              binding: {{type: acme, port: client, uri: 'acme://{{hosts}}'}}"
         );
-        let errors = manifest("0.2", &own).check();
+        let errors = manifest("0.2", &yaml).check();
         errors.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    assert_eq!(of("", "engine: running, long: true"), [""; 0]);
+    assert_eq!(validate("", "engine: running, long: true"), [""; 0]);
     assert_eq!(
-        of("", "engine: running"),
+        validate("", "engine: running"),
         ["membership.founding: is `together`, which needs `verbs.found.long: true`"]
     );
-    let said = of(", start: serial, change: set", "engine: stopped");
-    assert_eq!(said.len(), 4, "{said:?}");
+    let messages = validate(", start: serial, change: set", "engine: stopped");
+    assert_eq!(messages.len(), 4, "{messages:?}");
 }
 
 #[test]
-fn a_mirror_needs_its_standard_a_free_port_its_worker_and_its_directory() {
+fn mirror_version_port_worker_and_secret_name_are_validated() {
     for (standard, mirror, secret, field) in [
         ("0.10", "port: 4000", "other", None),
         ("0.9", "port: 4000", "other", Some("standard")),
@@ -100,19 +105,19 @@ fn a_mirror_needs_its_standard_a_free_port_its_worker_and_its_directory() {
         ),
         ("0.10", "port: 4000", "link", Some("secrets")),
     ] {
-        let own = format!(
+        let yaml = format!(
             "links: {{mirror: {{mechanism: log, lagUnit: bytes, {mirror}}}}}\n\
              secrets: [{{name: app}}, {{name: {secret}}}]\n\
              binding: {{type: acme, port: client, uri: 'acme://{{hosts}}'}}"
         );
-        assert_eq!(refused(standard, &own), field.as_slice(), "{own}");
+        assert_eq!(invalid_fields(standard, &yaml), field.as_slice(), "{yaml}");
     }
 }
 
 #[test]
-fn the_other_families_and_more_ports_need_their_standard() {
-    let how = "mechanism: log, lagUnit: bytes, port: 4000";
-    for (standard, family, more, field) in [
+fn stretch_peer_and_additional_ports_are_validated() {
+    let mechanism = "mechanism: log, lagUnit: bytes, port: 4000";
+    for (standard, family, extra_fields, field) in [
         (
             "0.11",
             "stretch",
@@ -142,21 +147,21 @@ fn the_other_families_and_more_ports_need_their_standard() {
         (
             "0.11",
             "stretch",
-            &format!("}}, peer: {{{how}"),
+            &format!("}}, peer: {{{mechanism}"),
             Some("links"),
         ),
     ] {
-        let own = format!(
-            "links: {{{family}: {{{how}, {more}}}}}\nsecrets: [{{name: app}}]\n\
+        let yaml = format!(
+            "links: {{{family}: {{{mechanism}, {extra_fields}}}}}\nsecrets: [{{name: app}}]\n\
              binding: {{type: acme, port: client, uri: 'acme://{{hosts}}', extra: {{site: home}}}}"
         );
-        assert_eq!(refused(standard, &own), field.as_slice(), "{own}");
+        assert_eq!(invalid_fields(standard, &yaml), field.as_slice(), "{yaml}");
     }
 }
 
-/// The fields that are complained of.
-fn refused(standard: &str, own: &str) -> Vec<String> {
-    let errors = manifest(standard, own).check();
+/// Returns the paths of the fields that fail validation.
+fn invalid_fields(standard: &str, yaml: &str) -> Vec<String> {
+    let errors = manifest(standard, yaml).check();
     errors
         .iter()
         .filter_map(|it| Some(it.to_string().split_once(':')?.0.to_owned()))

@@ -1,7 +1,7 @@
-//! The SDK that images copy, in both languages: what it writes is valid whatever is said in it, and
-//! a full disk is never *done*.
+//! Tests the shell and Python SDKs that images copy. A result must be valid JSON for any message,
+//! and a verb must never report success if a full disk prevents it from writing the result.
 //!
-//! Where a machine has no `python3`, the half in Python is left out.
+//! The Python tests are skipped if `python3` is not installed.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -31,7 +31,7 @@ enum Language {
     Python,
 }
 
-/// Every language that this machine has.
+/// Returns the languages whose interpreter is installed.
 fn languages() -> Vec<Language> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let has_python = std::env::split_paths(&path).any(|folder| folder.join("python3").exists());
@@ -39,7 +39,7 @@ fn languages() -> Vec<Language> {
     [Language::Shell].into_iter().chain(python).collect()
 }
 
-/// One call of a verb that is this script.
+/// A fixture that runs a script as a verb.
 struct Call {
     directory: tempfile::TempDir,
     text: String,
@@ -58,11 +58,11 @@ impl Call {
         }
     }
 
-    fn at(&self, name: &str) -> PathBuf {
+    fn file_path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Exit code and, where one was written, the result.
+    /// Runs `script` and returns its exit status and its result, if it wrote one.
     fn run(&self, language: Language, script: &str) -> (Exit, Option<VerbResult>) {
         let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../standard/sdk");
         let mut command = match language {
@@ -82,7 +82,7 @@ impl Call {
         };
         let files = ["result", "members", "settings", "secrets", "scratch"];
         for name in files {
-            command.env(format!("DB_{}", name.to_uppercase()), self.at(name));
+            command.env(format!("DB_{}", name.to_uppercase()), self.file_path(name));
         }
         let scalars = [
             ("DB_VERB", "can-disrupt"),
@@ -92,22 +92,22 @@ impl Call {
             ("TEXT", &self.text),
         ];
         let output = command.envs(scalars).output().unwrap();
-        let result = fs::read_to_string(self.at("result")).ok();
+        let result = fs::read_to_string(self.file_path("result")).ok();
         let result = result.map(|text| {
             serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
         });
         let exit = Exit::from_code(output.status.code());
         if exit == Exit::Unknown && result.is_none() {
-            // For who reads why a test failed.
+            // Show stderr to help diagnose a test failure.
             eprintln!("{}", String::from_utf8_lossy(&output.stderr));
         }
         (exit, result)
     }
 }
 
-/// Runs a verb in each language; all answer the same.
+/// Runs a verb in each language and asserts that the outcomes are identical.
 fn run(shell: &str, python: &str) -> (Exit, VerbResult) {
-    let answers = languages().into_iter().map(|language| {
+    let outcomes = languages().into_iter().map(|language| {
         let script = match language {
             Language::Shell => shell,
             Language::Python => python,
@@ -115,16 +115,16 @@ fn run(shell: &str, python: &str) -> (Exit, VerbResult) {
         let (exit, result) = Call::new().run(language, script);
         (exit, result.unwrap())
     });
-    let answers: Vec<_> = answers.collect();
+    let outcomes: Vec<_> = outcomes.collect();
     assert!(
-        answers.iter().all(|answer| *answer == answers[0]),
-        "{answers:?}"
+        outcomes.iter().all(|outcome| *outcome == outcomes[0]),
+        "{outcomes:?}"
     );
-    answers.into_iter().next().unwrap()
+    outcomes.into_iter().next().unwrap()
 }
 
 #[test]
-fn each_end_of_a_verb_has_its_exit_code_and_result() {
+fn exit_functions_set_the_exit_code_and_result() {
     let (exit, result) = run("done_", "done()");
     assert_eq!((exit, result), (Exit::Done, VerbResult::default()));
     let (exit, result) = run(
@@ -176,40 +176,43 @@ fn each_end_of_a_verb_has_its_exit_code_and_result() {
 }
 
 #[test]
-fn what_prepare_and_health_found_is_told_in_the_words_of_the_standard() {
+fn prepare_and_health_outputs_match_the_standard() {
     let output = |shell: &str, python: &str| run(shell, python).1.output.unwrap();
-    let found = output(
+    let prepared = output(
         "holds stale 'too far behind'",
         "holds('stale', 'too far behind')",
     );
-    let found: PrepareOutput = serde_json::from_value(found).unwrap();
+    let prepared: PrepareOutput = serde_json::from_value(prepared).unwrap();
     assert_eq!(
-        (found.state, found.message.as_str()),
+        (prepared.state, prepared.message.as_str()),
         (DataState::Stale, "too far behind")
     );
 
-    let well = output("report up true ok", "report('ok')");
-    let well: HealthOutput = serde_json::from_value(well).unwrap();
-    assert_eq!((well.process, well.ready), (ProcessHealth::Up, true));
-    assert_eq!((well.cluster, well.reasons), (ClusterHealth::Ok, vec![]));
+    let healthy = output("report up true ok", "report('ok')");
+    let healthy: HealthOutput = serde_json::from_value(healthy).unwrap();
+    assert_eq!((healthy.process, healthy.ready), (ProcessHealth::Up, true));
+    assert_eq!(
+        (healthy.cluster, healthy.reasons),
+        (ClusterHealth::Ok, vec![])
+    );
 
-    let alone = output(
+    let isolated = output(
         "report up false noQuorum NoLeader 'votes 1 of 3'",
         "report('noQuorum', 'NoLeader', 'votes 1 of 3')",
     );
-    let alone: HealthOutput = serde_json::from_value(alone).unwrap();
+    let isolated: HealthOutput = serde_json::from_value(isolated).unwrap();
     assert_eq!(
-        (alone.ready, alone.cluster),
+        (isolated.ready, isolated.cluster),
         (false, ClusterHealth::NoQuorum)
     );
     assert_eq!(
-        (alone.reasons[0].as_str(), alone.message.as_str()),
+        (isolated.reasons[0].as_str(), isolated.message.as_str()),
         ("NoLeader", "votes 1 of 3")
     );
 }
 
 #[test]
-fn too_little_memory_is_refused_with_what_suffices() {
+fn insufficient_memory_error_names_the_minimum() {
     if !languages().contains(&Language::Python) {
         return;
     }
@@ -228,7 +231,7 @@ fn too_little_memory_is_refused_with_what_suffices() {
 }
 
 #[test]
-fn a_result_is_valid_whatever_is_said_in_it() {
+fn result_is_valid_json_for_any_message() {
     for text in [
         r#"a "quoted" \ word"#,
         "two\nlines\r\n and a\ttab",
@@ -248,27 +251,27 @@ fn a_result_is_valid_whatever_is_said_in_it() {
                 Language::Python => call.run(language, "fail(30, 'Said', env['TEXT'])"),
             };
             assert_eq!(exit, Exit::Failed);
-            // A shell's text is one line.
-            let plain = |text: &str| text.replace(char::is_control, " ").trim_end().to_owned();
-            let said = result.unwrap().error.unwrap().message;
-            assert_eq!(plain(&said), plain(text), "{language:?}");
+            // The shell SDK replaces control characters with spaces.
+            let normalize = |text: &str| text.replace(char::is_control, " ").trim_end().to_owned();
+            let message = result.unwrap().error.unwrap().message;
+            assert_eq!(normalize(&message), normalize(text), "{language:?}");
         }
     }
 }
 
 #[test]
-fn a_full_disk_is_never_done() {
-    let ends = [
+fn full_disk_is_never_reported_as_success() {
+    let exit_calls = [
         ("done_ true", "done(True)"),
         ("pending x", "pending('x')"),
         ("later x", "later('x')"),
         ("refuse x x x", "refuse(('x', 'x', 'x'))"),
         ("fail 20 X x", "fail(20, 'X', 'x')"),
     ];
-    for (shell, python) in ends {
+    for (shell, python) in exit_calls {
         for language in languages() {
             let call = Call::new();
-            std::os::unix::fs::symlink("/dev/full", call.at("result.new")).unwrap();
+            std::os::unix::fs::symlink("/dev/full", call.file_path("result.new")).unwrap();
             let script = match language {
                 Language::Shell => shell,
                 Language::Python => python,
@@ -305,7 +308,7 @@ done()",
 }
 
 #[test]
-fn a_verb_in_python_ends_with_an_answer_whatever_happens_in_it() {
+fn python_exceptions_map_to_exit_codes() {
     if !languages().contains(&Language::Python) {
         return;
     }
@@ -328,15 +331,15 @@ fn a_verb_in_python_ends_with_an_answer_whatever_happens_in_it() {
         run("raise ValueError('no')"),
         (Exit::Unknown, code("EngineError"))
     );
-    // Forgotten answers and defects are not *done* either.
+    // A missing result or an unexpected exception must not count as success either.
     assert_eq!(run("return"), (Exit::Unknown, code("NoAnswer")));
     assert_eq!(run("raise KeyError"), (Exit::Unknown, None));
 }
 
 #[test]
-fn a_second_process_is_no_child_of_the_engine_and_the_first_to_go() {
+fn auxiliary_process_is_detached_and_oom_killed_first() {
     let call = Call::new();
-    fs::create_dir(call.at("scratch")).unwrap();
+    fs::create_dir(call.file_path("scratch")).unwrap();
     let script = r#"cd "$DB_SCRATCH"
         beside sh -c 'cat /proc/self/oom_score_adj > score; echo $PPID > new; mv new loop'
         until [ -e loop ]; do sleep 0.02; done

@@ -1,4 +1,4 @@
-//! Settings as verbs get them: typed, in one unit, with defaults.
+//! Tests the conversion of settings for verbs: types, units and defaults.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,7 +6,7 @@ use backlot_standard::config::{Apply, Setting, SettingType};
 use proptest::prelude::{ProptestConfig, prop_assert, prop_assert_eq, proptest};
 use serde_json::{Value, json};
 
-/// Type, how many bytes or milliseconds one of the unit is, the unit's spellings.
+/// For each unit: the setting type, its size in bytes or milliseconds, and its spellings.
 const UNITS: &[(&str, u64, &[&str])] = &[
     ("bytes", 1, &["", "b", "B"]),
     ("bytes", 1 << 10, &["k", "K", "kB", "Ki", "KiB"]),
@@ -28,14 +28,14 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn two_spellings_of_a_value_mean_one(count in 0_u64..5_000, unit in 0..UNITS.len()) {
-        let (kind, one, spellings) = UNITS[unit];
+    fn equivalent_spellings_produce_the_same_value(count in 0_u64..5_000, unit in 0..UNITS.len()) {
+        let (kind, factor, spellings) = UNITS[unit];
         let setting = setting(json!({"type": kind}));
         let smallest = if kind == "bytes" { "" } else { "ms" };
-        let plain = format!("{}{smallest}", count * one);
+        let plain = format!("{}{smallest}", count * factor);
         for spelling in spellings {
             let text = format!("{count}{spelling}");
-            prop_assert_eq!(setting.typed(Some(&text)).value, Some(json!(count * one)));
+            prop_assert_eq!(setting.typed(Some(&text)).value, Some(json!(count * factor)));
             prop_assert_eq!(setting.typed(Some(&text)), setting.typed(Some(&plain)));
             prop_assert!(setting.is_same(Some(&text), Some(&plain)));
         }
@@ -43,7 +43,7 @@ proptest! {
 }
 
 #[test]
-fn a_value_has_the_type_that_the_manifest_says() {
+fn value_is_converted_to_the_declared_type() {
     for (kind, text, value) in [
         ("string", "16MB", json!("16MB")),
         ("string", "", json!("")),
@@ -55,7 +55,7 @@ fn a_value_has_the_type_that_the_manifest_says() {
         ("bytes", "1.0005k", json!(1024)),
         ("duration", "0", json!(0)),
         ("duration", "1.5s", json!(1500)),
-        // An image with other types came after it was accepted: the engine has the last word.
+        // A newer image may change the type of an accepted value. The engine then validates it.
         ("integer", "many", json!("many")),
         ("bytes", "1/4", json!("1/4")),
     ] {
@@ -66,7 +66,7 @@ fn a_value_has_the_type_that_the_manifest_says() {
 }
 
 #[test]
-fn a_default_is_handed_over_when_it_is_a_value() {
+fn default_is_passed_only_if_it_is_a_valid_value() {
     let default = |kind: &str, default: Value| {
         let typed = setting(json!({"type": kind, "default": default})).typed(None);
         serde_json::to_value(typed).unwrap()
@@ -76,7 +76,7 @@ fn a_default_is_handed_over_when_it_is_a_value() {
         json!({"type": "bytes", "apply": "restart", "value": 8_388_608})
     );
     assert_eq!(default("integer", json!(3))["value"], 3);
-    // Words are for people: there is no field then, and the image decides.
+    // A descriptive default is not a value: the field is omitted, and the image chooses.
     assert_eq!(
         default("bytes", json!("1/4 of memory")),
         json!({"type": "bytes", "apply": "restart"})

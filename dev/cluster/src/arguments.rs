@@ -1,4 +1,4 @@
-//! What is typed after `cargo xtask cluster`.
+//! Command-line arguments of `cargo xtask cluster`.
 
 use std::path::PathBuf;
 
@@ -6,34 +6,34 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::programs::control_plane::Options;
 
-/// The cluster for development and tests.
+/// Manage the Kubernetes cluster for development and tests.
 #[derive(Debug, Parser)]
 pub struct Arguments {
-    /// The cluster's name; clusters of different names share nothing.
+    /// Name of the cluster. Clusters with different names are independent.
     #[arg(long, env = "BACKLOT_CLUSTER", default_value = "dev", global = true)]
     pub(crate) name: String,
-    /// Who provides the cluster.
+    /// The type of cluster to use.
     #[arg(long, env = "CLUSTER", default_value = "local", global = true)]
     pub(crate) provider: Provider,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Who provides the cluster.
+/// The type of cluster that commands operate on.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Provider {
-    /// This program, on this machine.
+    /// A cluster that this program runs on the local host.
     Local,
-    /// Somebody else: it is the one of the current kubeconfig.
+    /// The existing cluster of the current kubeconfig context.
     Current,
-    /// kind, with the container engine of this machine.
+    /// A kind cluster that uses the host's container engine.
     Kind,
 }
 
-/// What to do.
+/// The subcommands of `cargo xtask cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// What every provider does in its own way, or refuses.
+    /// Commands whose implementation depends on the provider.
     #[command(flatten)]
     Cluster(ClusterCommand),
     /// Install and build the programs of the local cluster without starting it.
@@ -43,34 +43,35 @@ pub enum Command {
     /// Run kubectl on the cluster.
     #[command(disable_help_flag = true)]
     Kubectl {
-        /// What kubectl is given.
+        /// Arguments to pass to kubectl.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Let pods of this local cluster and of another reach each other's API server and node ports, 30 ms there and back.
+    /// Connect two local clusters, so that pods reach the other cluster's API server and node ports
+    /// with a round-trip time of 30 ms.
     Peer {
         /// The other cluster.
         other: String,
     },
-    /// Lose all between the two, until the next peer.
+    /// Drop all traffic between two local clusters until `peer` is run again.
     Cut {
         /// The other cluster.
         other: String,
     },
     /// Run the storage driver's tests, which include the CSI project's conformance suite.
     CsiSanity,
-    /// Prove, on clusters of its own, that the local cluster keeps its promises.
+    /// Test the local cluster implementation, using temporary clusters.
     Selftest,
 }
 
-/// What to do with a cluster.
+/// Commands whose implementation depends on the provider.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Build and start the cluster, or start what of it does not run.
+    /// Build and start the cluster, or restart its stopped components.
     Up(Options),
     /// Remove the cluster and all its data.
     Down,
-    /// Show what runs; fails when something does not.
+    /// Show the state of all components and nodes. Fails if any is unhealthy.
     Status,
     /// Import image archives (docker or OCI) into every node.
     LoadImage {
@@ -78,7 +79,7 @@ pub enum ClusterCommand {
         #[arg(required = true)]
         archives: Vec<PathBuf>,
     },
-    /// Kill all processes of a node and cut its network, as a power cut would.
+    /// Simulate a power failure: kill all processes of a node and disconnect it.
     KillNode {
         /// The node.
         node: String,
@@ -88,23 +89,23 @@ pub enum ClusterCommand {
         /// The node.
         node: String,
     },
-    /// Cut a node off from the network; its processes go on.
+    /// Disconnect a node from the network. Its processes keep running.
     Partition {
         /// The node.
         node: String,
     },
-    /// Let what a node's pods send reach no other node; they hear the others still.
+    /// Drop traffic from a node to pods on other nodes. Incoming traffic still arrives.
     Mute {
         /// The node.
         node: String,
     },
-    /// Connect a node again.
+    /// Reconnect a node after `partition` or `mute`.
     Heal {
         /// The node.
         node: String,
     },
-    /// Stop the API server's process: it answers nobody.
+    /// Suspend the API server's process, so that it stops responding.
     PauseApi,
-    /// Let the API server go on.
+    /// Resume the API server after `pause-api`.
     ResumeApi,
 }

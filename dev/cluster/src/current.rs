@@ -1,5 +1,5 @@
-//! The commands on somebody else's cluster, the one of the current kubeconfig: it is used, never
-//! changed as a cluster.
+//! Commands for the existing cluster of the current kubeconfig context. They never create, delete
+//! or disrupt that cluster.
 
 use anyhow::{Context as _, Result, bail};
 
@@ -7,34 +7,40 @@ use crate::arguments::ClusterCommand;
 use crate::kubectl::Kubectl;
 use crate::programs::sources;
 
-/// Runs a command.
+/// Runs `command` on the current cluster.
+///
+/// # Errors
+/// The command is unsupported, or the cluster is unreachable or has no default storage class.
 pub fn run(command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Up { .. } | ClusterCommand::Status => check(&kubectl()?),
         ClusterCommand::Down => {
-            println!("CLUSTER=current: the cluster is not ours, so nothing of it is removed");
+            println!("CLUSTER=current: nothing was removed, because the cluster is external");
             Ok(())
         }
         ClusterCommand::LoadImage { .. } => {
             bail!(
-                "CLUSTER=current: images cannot be put into the nodes: push them to a registry \
+                "CLUSTER=current: images cannot be loaded into the nodes: push them to a registry \
                  that the cluster pulls from"
             )
         }
         ClusterCommand::PauseApi | ClusterCommand::ResumeApi => {
-            bail!("CLUSTER=current: its API server is somebody else's")
+            bail!("CLUSTER=current: cannot pause or resume the API server: use the local cluster")
         }
         ClusterCommand::KillNode { node }
         | ClusterCommand::RestoreNode { node }
         | ClusterCommand::Partition { node }
         | ClusterCommand::Mute { node }
         | ClusterCommand::Heal { node } => {
-            bail!("CLUSTER=current: node {node} is not ours to disturb: use the local cluster")
+            bail!("CLUSTER=current: cannot inject faults into node {node}: use the local cluster")
         }
     }
 }
 
-/// kubectl on the cluster.
+/// Returns a kubectl wrapper for the current context.
+///
+/// # Errors
+/// kubectl or Helm is missing and cannot be installed.
 pub fn kubectl() -> Result<Kubectl> {
     Ok(Kubectl {
         programs: sources::client_programs()?,
@@ -42,7 +48,7 @@ pub fn kubectl() -> Result<Kubectl> {
     })
 }
 
-/// Says what the cluster is, and fails where it lacks what databases need.
+/// Prints the context and nodes, and checks that the cluster has a default storage class.
 fn check(kubectl: &Kubectl) -> Result<()> {
     let context = kubectl
         .run(&["config", "current-context"])

@@ -1,4 +1,4 @@
-//! Files that other runs may look at or change at the same time: written whole, or locked.
+//! Atomic writes and locks for files that concurrent commands share.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -10,42 +10,53 @@ use sha2::{Digest as _, Sha256};
 
 use crate::progress::note;
 
-/// Writes a file, for its owner only, and the folders above it. A file that has this content is not
-/// touched, since programs end when their configuration is.
+/// Atomically writes a file with mode 0600 and creates its parent directories.
+///
+/// An unchanged file is not rewritten, because some programs exit when their configuration file is
+/// modified.
+///
+/// # Errors
+/// The directory cannot be created or the file cannot be written.
 pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     let content = content.as_ref();
-    if fs::read(path).is_ok_and(|present| present == content) {
+    if fs::read(path).is_ok_and(|existing| existing == content) {
         return Ok(());
     }
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     }
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".unfinished");
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".unfinished");
     let save = || -> std::io::Result<()> {
         let mut file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&unfinished)?;
+            .open(&temporary)?;
         file.write_all(content)?;
-        fs::rename(&unfinished, path)
+        fs::rename(&temporary, path)
     };
     save().with_context(|| format!("write {}", path.display()))
 }
 
-/// Holds a lock file until the returned file is dropped; waits for whoever holds it.
-pub fn exclusive(path: &Path) -> Result<File> {
-    let file = lock_file(path)?;
+/// Blocks until it has an exclusive lock on `path`. Dropping the returned file releases the lock.
+///
+/// # Errors
+/// The file cannot be created or locked.
+pub fn lock_exclusive(path: &Path) -> Result<File> {
+    let file = open_lock_file(path)?;
     file.lock()
         .with_context(|| format!("lock {}", path.display()))?;
     Ok(file)
 }
 
-/// As [`exclusive`], for what may take long: says so when it has to wait.
-pub fn exclusive_for_long(path: &Path) -> Result<File> {
-    let file = lock_file(path)?;
+/// Like [`lock_exclusive`], but prints a notice if it has to wait. Use it for long-held locks.
+///
+/// # Errors
+/// The file cannot be created or locked.
+pub fn lock_exclusive_with_notice(path: &Path) -> Result<File> {
+    let file = open_lock_file(path)?;
     if file.try_lock().is_err() {
         note(&format!(
             "waiting for another run, which holds {}",
@@ -57,7 +68,7 @@ pub fn exclusive_for_long(path: &Path) -> Result<File> {
     Ok(file)
 }
 
-fn lock_file(path: &Path) -> Result<File> {
+fn open_lock_file(path: &Path) -> Result<File> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     }

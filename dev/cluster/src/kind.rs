@@ -1,4 +1,4 @@
-//! The commands on a cluster that kind makes with the machine's container engine.
+//! Commands for a kind cluster, which runs on the host's container engine.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,10 @@ use crate::process::{exists, run as execute};
 use crate::programs::sources;
 use crate::progress::step;
 
-/// Runs a command.
+/// Runs `command` on the kind cluster.
+///
+/// # Errors
+/// The command is unsupported, or kind, kubectl or the container engine fails.
 pub fn run(layout: &Layout, command: ClusterCommand) -> Result<()> {
     let cluster = layout.network();
     match command {
@@ -30,8 +33,10 @@ pub fn run(layout: &Layout, command: ClusterCommand) -> Result<()> {
                 kind(&["load", "image-archive", &path, "--name", &cluster]).map(drop)
             })
         }),
-        ClusterCommand::KillNode { node } => engine(&["kill", &container(&cluster, &node)?]),
-        ClusterCommand::RestoreNode { node } => engine(&["start", &container(&cluster, &node)?]),
+        ClusterCommand::KillNode { node } => engine(&["kill", &container_name(&cluster, &node)?]),
+        ClusterCommand::RestoreNode { node } => {
+            engine(&["start", &container_name(&cluster, &node)?])
+        }
         ClusterCommand::PauseApi | ClusterCommand::ResumeApi => {
             bail!("CLUSTER=kind: use the local cluster to stop the API server")
         }
@@ -39,8 +44,8 @@ pub fn run(layout: &Layout, command: ClusterCommand) -> Result<()> {
         | ClusterCommand::Mute { .. }
         | ClusterCommand::Heal { .. } => {
             bail!(
-                "CLUSTER=kind: a container that is connected again has another address: use the \
-                 local cluster for partitions"
+                "CLUSTER=kind: partitions are unsupported, because a reconnected container gets a \
+                 new address: use the local cluster"
             )
         }
     }
@@ -51,7 +56,7 @@ fn up(layout: &Layout, cluster: &str) -> Result<()> {
         .lines()
         .any(|line| line == cluster)
     {
-        println!("cluster {cluster} is there");
+        println!("cluster {cluster} already exists");
         return Ok(());
     }
     let workers: Vec<_> = NODES
@@ -101,18 +106,21 @@ fn engine(arguments: &[&str]) -> Result<()> {
     })
 }
 
-/// kind calls its workers `<cluster>-worker`, `-worker2`, `-worker3`.
-fn container(cluster: &str, node: &str) -> Result<String> {
+/// Returns the container name of `node`: `<cluster>-worker`, `-worker2` or `-worker3`.
+fn container_name(cluster: &str, node: &str) -> Result<String> {
     let suffix = match node {
         "node-1" => "",
         "node-2" => "2",
         "node-3" => "3",
-        _ => bail!("there is no node {node:?}: use node-1, node-2 or node-3"),
+        _ => bail!("unknown node {node:?}: use node-1, node-2 or node-3"),
     };
     Ok(format!("{cluster}-worker{suffix}"))
 }
 
-/// kubectl on the cluster.
+/// Returns a kubectl wrapper for the kind cluster.
+///
+/// # Errors
+/// The cache is unavailable, or kubectl or Helm is missing and cannot be installed.
 pub fn kubectl(layout: &Layout) -> Result<Kubectl> {
     Ok(Kubectl {
         programs: sources::client_programs()?,

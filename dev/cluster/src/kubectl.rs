@@ -1,4 +1,4 @@
-//! Calling kubectl on a cluster.
+//! Runs kubectl against a cluster.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -12,14 +12,14 @@ use crate::process::capture;
 /// kubectl with a kubeconfig.
 #[derive(Clone, Debug)]
 pub struct Kubectl {
-    /// The folder that has kubectl, and helm beside it.
+    /// The directory that contains `kubectl` and `helm`.
     pub programs: PathBuf,
-    /// The kubeconfig; `None` stands for whatever the user has chosen.
+    /// Path of the kubeconfig. `None` uses the user's default.
     pub kubeconfig: Option<PathBuf>,
 }
 
 impl Kubectl {
-    /// Commands for a shell, after which kubectl and helm are found and use the cluster.
+    /// Returns shell commands that export `KUBECONFIG` and `PATH` for the cluster.
     pub fn exports(&self) -> String {
         let kubeconfig = self.kubeconfig.iter();
         kubeconfig
@@ -28,7 +28,8 @@ impl Kubectl {
             .collect()
     }
 
-    /// Variables with which any program finds kubectl and helm, and uses the cluster.
+    /// Returns environment variables that put `kubectl` and `helm` in `PATH` and select the
+    /// cluster.
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
         let mut path = self.programs.clone().into_os_string();
         path.push(":");
@@ -36,31 +37,40 @@ impl Kubectl {
         let mut variables = vec![("PATH", path)];
         if let Some(kubeconfig) = &self.kubeconfig {
             variables.push(("KUBECONFIG", kubeconfig.into()));
-            // The cluster is on this machine, where no proxy leads.
+            // The cluster runs on this host, so a proxy could not reach it.
             variables.push(("NO_PROXY", "*".into()));
         }
         variables
     }
 
-    /// The command.
+    /// Builds a kubectl command without running it.
     pub fn command<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Command {
         let mut command = Command::new(self.programs.join("kubectl"));
         command.envs(self.environment()).args(arguments);
         command
     }
 
-    /// Runs kubectl and returns what it printed.
+    /// Runs kubectl and returns its standard output.
+    ///
+    /// # Errors
+    /// kubectl cannot be started or fails.
     pub fn run(&self, arguments: &[&str]) -> Result<String> {
         capture(&mut self.command(arguments))
     }
 
-    /// Reads an object or a list.
+    /// Runs kubectl with `-o json` and parses the output.
+    ///
+    /// # Errors
+    /// kubectl fails or prints invalid JSON.
     pub fn json(&self, arguments: &[&str]) -> Result<serde_json::Value> {
         let text = self.run(&[arguments, &["-o", "json"]].concat())?;
         serde_json::from_str(&text).context("read the output of kubectl")
     }
 
     /// Applies a file with manifests.
+    ///
+    /// # Errors
+    /// `kubectl apply` fails.
     pub fn apply(&self, file: &Path) -> Result<()> {
         let apply = ["apply", "--server-side", "--force-conflicts", "-f"];
         capture(self.command(apply).arg(file)).map(drop)

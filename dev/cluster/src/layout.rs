@@ -1,7 +1,7 @@
-//! Where everything of a cluster is: its folder, its names in the kernel, its addresses.
+//! The paths, kernel resource names and IP addresses of a cluster.
 //!
-//! All of it derives from the cluster's name and from its slot, so that two clusters never share
-//! anything, and `down` finds what to remove even when the folder of the cluster is damaged.
+//! They all derive from the cluster's name and slot. Clusters therefore never conflict, and `down`
+//! finds the resources to remove even if the cluster's directory is damaged.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -21,15 +21,16 @@ pub const CONTROL_PLANE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 pub const API_SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 /// The DNS Service.
 pub const DNS_SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
-/// Addresses of Services.
+/// The Service CIDR.
 pub const SERVICES: &str = "10.96.0.0/16";
-/// Addresses of pods: a /24 of it for each node.
+/// The pod CIDR. Each node gets a /24 subnet.
 pub const PODS: &str = "10.244.0.0/16";
 
-/// The kernel refuses longer socket paths; this much of one is ours, the rest is the program's.
-const LONGEST_FOLDER: usize = 60;
+/// Maximum length of a cluster's directory path, in bytes. It leaves room for socket names within
+/// the kernel's limit on socket paths.
+const MAX_DIRECTORY_LENGTH: usize = 60;
 
-/// One cluster, whether it runs or not.
+/// The names and paths of a cluster, which may or may not be running.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// The cluster's name.
@@ -39,33 +40,37 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Has a folder per node with its pods' network namespaces, like `/var/run/netns` on a real node.
+    /// The directory of pod network namespaces. Each node has a subdirectory, which corresponds to
+    /// `/var/run/netns` on a real node.
     pub fn pod_networks(&self) -> PathBuf {
         self.directory.join("netns")
     }
 
-    /// Checks the name and derives the rest.
+    /// Returns the layout of the cluster `name`.
+    ///
+    /// # Errors
+    /// The name is invalid, the cache is unavailable, or the path is too long for Unix sockets.
     pub fn new(name: &str) -> Result<Self> {
-        // Names of nodes follow the cluster's name; with such a name, one cluster's node would be
-        // another cluster.
+        // A node's network namespace is `backlot-<cluster>-node-<n>`, so such a cluster name could
+        // collide with another cluster's node.
         if name.contains("-node-") {
             bail!("cluster name {name:?}: choose one without \"-node-\"");
         }
-        let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let is_valid_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if name.is_empty()
             || name.len() > 20
-            || !name.chars().all(plain)
+            || !name.chars().all(is_valid_char)
             || name.starts_with('-')
             || name.ends_with('-')
         {
-            bail!("cluster name {name:?}: use 1 to 20 lower case letters, digits and inner dashes");
+            bail!("cluster name {name:?}: use 1 to 20 lowercase letters, digits and inner dashes");
         }
         let directory = cache()?.join("clusters").join(name);
         let length = directory.as_os_str().len();
-        if length > LONGEST_FOLDER {
+        if length > MAX_DIRECTORY_LENGTH {
             bail!(
-                "{} has {length} characters, sockets in it allow {LONGEST_FOLDER}: set \
-                 BACKLOT_CACHE to a shorter path or shorten the name",
+                "{} has {length} characters; the limit for sockets is {MAX_DIRECTORY_LENGTH}: \
+                 set BACKLOT_CACHE to a shorter path or shorten the cluster name",
                 directory.display()
             );
         }
@@ -80,17 +85,18 @@ impl Layout {
         self.directory.join("kubeconfig")
     }
 
-    /// Links to every program that this cluster runs.
+    /// The directory with symbolic links to the cluster's executables.
     pub fn programs(&self) -> PathBuf {
         self.directory.join("bin")
     }
 
-    /// One program of the cluster.
+    /// The path of the executable `name`.
     pub fn program(&self, name: &str) -> PathBuf {
         self.programs().join(name)
     }
 
-    /// Variables with which any program finds kubectl and helm, and is the cluster's administrator.
+    /// Returns environment variables that put `kubectl` and `helm` in `PATH` and select the
+    /// administrator's kubeconfig.
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
         self.kubectl().environment()
     }
@@ -103,22 +109,24 @@ impl Layout {
         }
     }
 
-    /// Keys and certificates.
+    /// The directory of keys and certificates.
     pub fn certificates(&self) -> PathBuf {
         self.directory.join("pki")
     }
 
-    /// The API server's `AuthenticationConfiguration`, which it reads again when it changes. `up` empties it.
+    /// The API server's `AuthenticationConfiguration` file, which is reloaded on change. `up`
+    /// resets the file.
     pub fn authentication(&self) -> PathBuf {
         self.directory.join("authentication.json")
     }
 
-    /// containerd's registry configuration, read at every pull. Nodes trust `HOST:PORT/ca.crt` in it.
+    /// containerd's registry configuration, read at every pull. Nodes trust `HOST:PORT/ca.crt` in
+    /// it.
     pub fn registries(&self) -> PathBuf {
         self.directory.join("registries")
     }
 
-    /// Output of the programs.
+    /// The directory of log files.
     pub fn logs(&self) -> PathBuf {
         self.directory.join("logs")
     }
@@ -128,12 +136,15 @@ impl Layout {
         format!("backlot-{}", self.name)
     }
 
-    /// The cluster's control group, below which each owner has one.
+    /// The cluster's cgroup. The control plane and each node have a child cgroup.
     pub fn cgroup(&self) -> PathBuf {
         Path::new("backlot").join(&self.name)
     }
 
-    /// One node, by its name.
+    /// Returns the node `name`.
+    ///
+    /// # Errors
+    /// The cluster has no such node.
     pub fn node(&self, name: &str) -> Result<Node> {
         for (index, (node, zone)) in (1_u8..).zip(NODES) {
             if node == name {
@@ -145,7 +156,7 @@ impl Layout {
                 });
             }
         }
-        bail!("there is no node {name:?}: use node-1, node-2 or node-3");
+        bail!("unknown node {name:?}: use node-1, node-2 or node-3");
     }
 
     /// All nodes.
@@ -167,11 +178,11 @@ impl Layout {
 pub struct Node {
     /// The cluster.
     pub layout: Layout,
-    /// `node-1` and so on.
+    /// The node's name, such as `node-1`.
     pub name: &'static str,
     /// The value of the zone label.
     pub zone: &'static str,
-    /// 1 and up.
+    /// The node's number, starting at 1.
     pub index: u8,
 }
 
@@ -191,7 +202,7 @@ impl Node {
         Ipv4Addr::new(10, 0, 0, 10 + self.index)
     }
 
-    /// The addresses of the node's pods.
+    /// The node's pod CIDR.
     pub fn pods(&self) -> String {
         format!("10.244.{}.0/24", self.index)
     }
@@ -212,15 +223,19 @@ impl Node {
     }
 }
 
-/// The one folder of everything that is built or run: `BACKLOT_CACHE`, else `~/.cache/backlot`.
+/// Returns the directory for all build output and cluster state, and creates it if needed. It is
+/// `BACKLOT_CACHE` if set, and otherwise `~/.cache/backlot`.
+///
+/// # Errors
+/// Neither `BACKLOT_CACHE` nor `HOME` is set, or the directory cannot be created.
 pub fn cache() -> Result<PathBuf> {
-    let chosen = match (env::var_os("BACKLOT_CACHE"), env::var_os("HOME")) {
+    let cache_dir = match (env::var_os("BACKLOT_CACHE"), env::var_os("HOME")) {
         (Some(folder), _) if !folder.is_empty() => PathBuf::from(folder),
         (_, Some(home)) => Path::new(&home).join(".cache/backlot"),
-        _ => bail!("neither BACKLOT_CACHE nor HOME is set: set one, so that the cache has a place"),
+        _ => bail!("cannot locate the cache directory: set BACKLOT_CACHE or HOME"),
     };
-    fs::create_dir_all(&chosen).with_context(|| format!("create {}", chosen.display()))?;
-    fs::canonicalize(&chosen).with_context(|| format!("find {}", chosen.display()))
+    fs::create_dir_all(&cache_dir).with_context(|| format!("create {}", cache_dir.display()))?;
+    fs::canonicalize(&cache_dir).with_context(|| format!("find {}", cache_dir.display()))
 }
 
 /// The checkout that this program was built from.
@@ -233,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_could_leave_its_folder_or_a_kernel_name_is_refused() {
+    fn unsafe_cluster_names_are_rejected() {
         for name in [
             "",
             "../x",
@@ -250,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_node_is_refused_with_the_known_ones() {
+    fn unknown_node_error_lists_valid_nodes() {
         let layout = Layout {
             name: "x".into(),
             directory: "/x".into(),

@@ -1,8 +1,20 @@
-//! The cluster for development and tests: `cargo xtask cluster …`, or this program by itself.
+//! Manages the Kubernetes cluster for development and tests (`cargo xtask cluster`).
 //!
-//! By default that is a three-node Kubernetes of our own on this machine. With `CLUSTER=current`
-//! the commands use the cluster of the current kubeconfig, with `CLUSTER=kind` one that kind makes;
-//! what these cannot do is refused with the reason.
+//! By default, this crate runs a three-node cluster on the local host. `CLUSTER=current` selects
+//! the current kubeconfig context, and `CLUSTER=kind` selects a kind cluster. A command that the
+//! provider does not support fails with an explanation.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use backlot_dev_cluster::{Layout, Options, down, up};
+//!
+//! let layout = Layout::new("example")?;
+//! up(&layout, Options::default())?;
+//! println!("{}", layout.kubeconfig().display());
+//! down(&layout)?;
+//! # Ok::<(), anyhow::Error>(())
+//! ```
 
 mod arguments;
 mod current;
@@ -35,7 +47,10 @@ pub use programs::images::{ctr, on_every_node};
 pub use programs::parts::ControlPlaneParts;
 pub use programs::sources::{client_programs, prepare_programs};
 
-/// Runs a command on the cluster that `CLUSTER` chooses.
+/// Runs a command on the selected cluster.
+///
+/// # Errors
+/// The cluster name is invalid, or the command fails or is unsupported by the provider.
 pub fn run(arguments: Arguments) -> Result<()> {
     let Arguments {
         name,
@@ -61,7 +76,7 @@ pub fn run(arguments: Arguments) -> Result<()> {
             if let Provider::Local = provider {
                 running(&layout)?;
             }
-            // It becomes kubectl, so that signals, terminal and exit code are kubectl's own.
+            // Use `exec`, so that kubectl handles signals, the terminal and the exit code itself.
             Err(kubectl()?.command(arguments).exec()).context("start kubectl")
         }
         (Command::Peer { other }, _) => {
@@ -74,7 +89,7 @@ pub fn run(arguments: Arguments) -> Result<()> {
         (Command::CsiSanity, _) => csi_sanity(),
         (Command::Selftest, Provider::Local) => local::selftest(),
         (Command::Selftest, Provider::Current | Provider::Kind) => {
-            bail!("the self test is one of the local cluster: unset CLUSTER")
+            bail!("the self-test supports only the local cluster: unset CLUSTER")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The local Kubernetes as a program of its own; `cargo xtask cluster` is the same.
+//! A standalone binary that is equivalent to `cargo xtask cluster`.
 
 use backlot_dev_cluster::{Arguments, run};
 use clap::Parser as _;

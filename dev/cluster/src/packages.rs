@@ -1,7 +1,6 @@
-//! Installs the programs that a command needs, where the machine lacks them.
+//! Installs missing programs that a command needs.
 //!
-//! Invariant: a machine that has all the programs is not touched, and `apt-get` is not called on
-//! it.
+//! Invariant: if all programs are present, the host is not modified and `apt-get` is not called.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,15 +10,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::files::{exclusive, write};
+use crate::files::{lock_exclusive, write};
 use crate::layout::{cache, checkout};
 use crate::machine::requirements::listed;
 use crate::process::{capture, exists, run};
 
-/// A program, and the Debian package that brings it.
+/// A program, and the Debian package that provides it.
 pub type Need = (&'static str, &'static str);
 
-/// Installs the packages of those programs that are absent.
+/// Installs the Debian packages of any missing programs.
+///
+/// # Errors
+/// A program is missing, and root or `apt-get` is unavailable or the installation fails.
 pub fn ensure(needs: &[Need]) -> Result<()> {
     let absent = needs.iter().filter(|(program, _)| !exists(program));
     let packages: BTreeSet<&str> = absent.map(|(_, package)| *package).collect();
@@ -31,11 +33,11 @@ pub fn ensure(needs: &[Need]) -> Result<()> {
     if !exists("apt-get") || !nix::unistd::geteuid().is_root() {
         bail!("packages are missing, and installing them needs root and apt-get: install {names}");
     }
-    let _lock = exclusive(Path::new("/run/backlot/packages.lock"))?;
+    let _lock = lock_exclusive(Path::new("/run/backlot/packages.lock"))?;
     eprintln!("installing {names}");
     let mut installed = install(&packages);
-    // Without package lists, or with lists older than the mirror, the first attempt fails; and
-    // nothing waits for the lists' lock.
+    // The first attempt fails if the package lists are missing or outdated. Retry with delays,
+    // because `apt-get update` does not wait for its lock.
     for pause in [0, 10, 30] {
         if installed.is_ok() {
             break;
@@ -47,16 +49,25 @@ pub fn ensure(needs: &[Need]) -> Result<()> {
 }
 
 /// Installs the missing packages that `dev/prerequisites.txt` lists for `cluster` or `images`.
+///
+/// # Errors
+/// See [`ensure`].
 pub fn ensure_for(purpose: &str) -> Result<()> {
     ensure(&listed(purpose))
 }
 
-/// The program `name` from conda-forge's package of the same name.
+/// Returns the path of the program `name` from the conda-forge package of the same name.
+///
+/// # Errors
+/// The package is not cached and cannot be installed.
 pub fn from_conda_forge(name: &str, version: &str) -> Result<PathBuf> {
     Ok(conda_environment(name, version)?.join(name))
 }
 
-/// Installs a conda-forge package into the cache unless it is there, and returns its `bin` folder.
+/// Installs a conda-forge package into the cache if needed, and returns its `bin` directory.
+///
+/// # Errors
+/// The cache is unavailable, or micromamba is missing or fails.
 pub fn conda_environment(package: &str, version: &str) -> Result<PathBuf> {
     let folder = cache()?.join(format!("tools/{package}-{version}"));
     install_once(&folder, || {
@@ -83,7 +94,7 @@ fn install_once(folder: &Path, install: impl FnOnce() -> Result<()>) -> Result<(
         return Ok(());
     }
     // One lock for all environments, because they share micromamba's package cache.
-    let _lock = exclusive(&folder.with_file_name("conda.lock"))?;
+    let _lock = lock_exclusive(&folder.with_file_name("conda.lock"))?;
     if marker.exists() {
         return Ok(());
     }

@@ -1,7 +1,6 @@
-//! Running other programs to their end. A failure names the command and shows the end of what it
-//! said.
+//! Runs child processes to completion. Errors include the command line and the tail of its output.
 //!
-//! Invariant: nothing secret is ever passed in an argument, so a command line may be shown.
+//! Invariant: arguments never contain secrets, so command lines are safe to display.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -13,9 +12,8 @@ use anyhow::{Context as _, Result, bail};
 /// Lines of output that an error shows.
 const TAIL_LINES: usize = 30;
 
-/// Folders with programs that may be outside of the search path: those of administrators, of
-/// container engines and of container networks.
-const MORE_FOLDERS: [&str; 7] = [
+/// Directories searched in addition to `PATH`: system tools, container engines and CNI plugins.
+const EXTRA_SEARCH_PATHS: [&str; 7] = [
     "/usr/sbin",
     "/sbin",
     "/usr/lib/podman",
@@ -26,6 +24,9 @@ const MORE_FOLDERS: [&str; 7] = [
 ];
 
 /// Runs `program` and returns what it wrote to standard output.
+///
+/// # Errors
+/// The program cannot be started or exits unsuccessfully.
 pub fn run<A: AsRef<OsStr>>(
     program: impl AsRef<OsStr>,
     arguments: impl IntoIterator<Item = A>,
@@ -34,8 +35,11 @@ pub fn run<A: AsRef<OsStr>>(
 }
 
 /// Runs `command` and returns what it wrote to standard output.
+///
+/// # Errors
+/// The command cannot be started or exits unsuccessfully.
 pub fn capture(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| not_started(command))?;
+    let output = command.output().with_context(|| spawn_error(command))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let stdout = text(&output.stdout);
     check(command, output.status, || {
@@ -44,23 +48,29 @@ pub fn capture(command: &mut Command) -> Result<String> {
     Ok(stdout)
 }
 
-/// Runs `command` with all of its output in the file `log`, of which an error shows the end.
+/// Runs `command` and writes all of its output to the file `log`.
+///
+/// # Errors
+/// The log cannot be created, or the command fails. The error includes the tail of the log.
 pub fn logged(command: &mut Command, log: &Path) -> Result<()> {
     let file = File::create(log).with_context(|| format!("create {}", log.display()))?;
     let status = command
         .stdout(file.try_clone()?)
         .stderr(file)
         .status()
-        .with_context(|| not_started(command))?;
+        .with_context(|| spawn_error(command))?;
     check(command, status, || {
         fs::read_to_string(log).unwrap_or_default()
     })
     .with_context(|| format!("see {}", log.display()))
 }
 
-/// Runs `command` on this terminal.
+/// Runs `command` with the standard input, output and error of this process.
+///
+/// # Errors
+/// The command cannot be started or exits unsuccessfully.
 pub fn passed_through(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| not_started(command))?;
+    let status = command.status().with_context(|| spawn_error(command))?;
     check(command, status, String::new)
 }
 
@@ -69,23 +79,23 @@ pub fn exists(program: &str) -> bool {
     find(program).is_some()
 }
 
-/// The file of an installed program.
+/// Returns the path of `program`, if it is installed.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
-        .chain(MORE_FOLDERS.map(PathBuf::from))
+        .chain(EXTRA_SEARCH_PATHS.map(PathBuf::from))
         .map(|folder| folder.join(program))
         .find(|file| file.is_file())
 }
 
-fn check(command: &Command, status: ExitStatus, said: impl FnOnce() -> String) -> Result<()> {
+fn check(command: &Command, status: ExitStatus, output: impl FnOnce() -> String) -> Result<()> {
     if status.success() {
         return Ok(());
     }
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let words: Vec<_> = words.map(OsStr::to_string_lossy).collect();
-    let said = said();
-    let lines: Vec<&str> = said.trim_end().lines().collect();
+    let output = output();
+    let lines: Vec<&str> = output.trim_end().lines().collect();
     let tail = &lines[lines.len().saturating_sub(TAIL_LINES)..];
     bail!(
         "{} ended with {status}\n{}",
@@ -94,7 +104,7 @@ fn check(command: &Command, status: ExitStatus, said: impl FnOnce() -> String) -
     )
 }
 
-fn not_started(command: &Command) -> String {
+fn spawn_error(command: &Command) -> String {
     format!("cannot start {}", command.get_program().display())
 }
 
@@ -103,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_names_the_command_and_shows_the_end_of_what_it_said() {
+    fn error_includes_the_command_and_the_tail_of_its_output() {
         let script = "seq 100; echo why >&2; exit 3";
         let error = run("sh", ["-c", script]).unwrap_err().to_string();
         assert!(error.starts_with("sh -c seq 100"), "{error}");

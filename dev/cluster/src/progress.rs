@@ -1,29 +1,31 @@
-//! What the commands show while they work: one line per step, with the time that it took.
+//! Progress output: one line per step, with its duration.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-/// Runs one step and prints its name and its time. The name comes first, so that it is seen what is
-/// being waited for.
-pub fn step<T>(name: &str, act: impl FnOnce() -> Result<T>) -> Result<T> {
+/// Prints the step's name, runs `action` and prints its duration.
+///
+/// # Errors
+/// Returns the error of `action`.
+pub fn step<T>(name: &str, action: impl FnOnce() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     print!("  {name:<58}");
     flush();
-    let result = act();
+    let result = action();
     let outcome = if result.is_ok() { "" } else { "  failed" };
     println!("{:>8}{outcome}", seconds(started.elapsed()));
     result
 }
 
-/// A line that belongs to a step which speaks for itself.
+/// Prints a progress message without a duration.
 pub fn note(text: &str) {
     println!("  {text}");
     flush();
 }
 
-/// `0.4 s`, `12.0 s`, `3 min 20 s`.
+/// Formats a duration, such as `0.4 s` or `3 min 20 s`.
 pub fn seconds(elapsed: Duration) -> String {
     if elapsed < Duration::from_mins(1) {
         format!("{:.1} s", elapsed.as_secs_f64())

@@ -1,4 +1,4 @@
-//! Who talks to a member: certificate authorities, and clients with or without a certificate.
+//! Test CAs, and API clients with or without a certificate.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,13 +15,13 @@ use serde_json::Value;
 
 use crate::support::{HOST, MEMBER, UID};
 
-/// A certificate authority and what it signed.
-pub struct Authority {
+/// A certificate authority that issues certificates and signs views.
+pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     seed: KeyPair,
 }
 
-impl Authority {
+impl TestCa {
     pub fn new() -> Self {
         let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
         let seed = KeyPair::from_pem(&key.serialize_pem()).unwrap();
@@ -37,7 +37,7 @@ impl Authority {
         self.issuer.pem()
     }
 
-    /// A certificate for `name`; `expired` ones ended long ago.
+    /// Issues a certificate for `name`. An `expired` certificate was valid only in 2001.
     pub fn issue(&self, name: &str, expired: bool) -> (String, KeyPair) {
         let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
@@ -60,7 +60,7 @@ impl Authority {
     }
 }
 
-/// How a client shows itself, and whom it talks to.
+/// An API client with its TLS identity and target member.
 pub struct Client {
     config: Arc<ClientConfig>,
     address: (String, u16),
@@ -68,19 +68,19 @@ pub struct Client {
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub body: String,
 }
 
-impl Answer {
+impl Response {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
 }
 
 impl Client {
-    pub fn new(trust: &Authority, identity: Option<(String, KeyPair)>, port: u16) -> Self {
+    pub fn new(trust: &TestCa, identity: Option<(String, KeyPair)>, port: u16) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(der(&trust.pem())).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -104,7 +104,7 @@ impl Client {
         }
     }
 
-    /// The same towards another member.
+    /// Points this client at another member.
     pub fn towards(mut self, member: &str, host: &str) -> Self {
         member.clone_into(&mut self.member);
         host.clone_into(&mut self.address.0);
@@ -126,7 +126,7 @@ impl Client {
         path: &str,
         headers: &str,
         body: &[u8],
-    ) -> std::io::Result<Answer> {
+    ) -> std::io::Result<Response> {
         let mut stream = self.open()?;
         write!(
             stream,
@@ -136,7 +136,7 @@ impl Client {
         )?;
         stream.write_all(body)?;
         let mut bytes = vec![];
-        // A server may close without a TLS goodbye after the answer.
+        // The server may close the connection without a TLS `close_notify`.
         let read = stream.read_to_end(&mut bytes);
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let Some((head, body)) = text.split_once("\r\n\r\n") else {
@@ -149,13 +149,13 @@ impl Client {
             .nth(1)
             .and_then(|status| status.parse().ok())
             .unwrap_or(0);
-        Ok(Answer {
+        Ok(Response {
             status,
             body: body.to_owned(),
         })
     }
 
-    pub fn get(&self, path: &str) -> std::io::Result<Answer> {
+    pub fn get(&self, path: &str) -> std::io::Result<Response> {
         self.request("GET", path, "", b"")
     }
 }

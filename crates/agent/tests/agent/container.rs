@@ -1,4 +1,4 @@
-//! The keeper as what it is in a container: process 1 of a process namespace.
+//! Tests that run the supervisor as PID 1 of a PID namespace, as in a container.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use backlot_standard::verb::Verb;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::pilot::forget;
+use crate::supervision::use_stub_runtime;
 use crate::support::{TestMember, operation};
 
-/// Runs its argument as process 1. Not root: in a user namespace.
+/// Runs its argument as PID 1. Uses a user namespace, so that root is not required.
 const CONTAINER: &[&str] = &[
     "unshare",
     "--user",
@@ -33,14 +33,14 @@ fn wrapper() -> &'static [&'static str] {
 
 fn start_contained(member: &mut TestMember) {
     let log = std::fs::File::create(member.path("log")).unwrap();
-    let command = member.keeper_command(wrapper());
+    let command = member.supervisor_command(wrapper());
     member.spawn(command, log.into());
 }
 
 fn processes(member: &TestMember) -> Vec<(Pid, String)> {
     let line =
         |pid: Pid| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    descendants(member.keeper(), &[])
+    descendants(member.supervisor(), &[])
         .into_iter()
         .map(|pid| (pid, line(pid)))
         .collect()
@@ -49,7 +49,7 @@ fn processes(member: &TestMember) -> Vec<(Pid, String)> {
 #[test]
 fn process_1_fences_everything_at_its_deadline_and_reaps_all() {
     let mut member = TestMember::usual();
-    forget(&mut member);
+    use_stub_runtime(&mut member);
     start_contained(&mut member);
     member.wait("the deadline is set", || member.path("set").exists());
     let sleeps = |line: &str| line.replace('\0', " ").contains("sleep 600");
@@ -63,13 +63,13 @@ fn process_1_fences_everything_at_its_deadline_and_reaps_all() {
     while sleepers.iter().any(|pid| is_alive(*pid)) {
         assert!(
             started.elapsed() < Duration::from_secs(3),
-            "they live: {:?}\n{}",
+            "processes are still alive: {:?}\n{}",
             processes(&member),
             member.log()
         );
         std::thread::sleep(Duration::from_millis(5));
     }
-    member.wait("the next pilot is told", || {
+    member.wait("the next runtime receives the fenced flag", || {
         let text = std::fs::read_to_string(member.path("hello")).unwrap_or_default();
         text.lines()
             .last()
@@ -82,16 +82,16 @@ fn process_1_fences_everything_at_its_deadline_and_reaps_all() {
 }
 
 #[test]
-fn a_member_lives_and_ends_in_its_container() {
+fn a_member_starts_and_terminates_in_a_container() {
     let mut member = TestMember::usual();
-    // A daemon that the engine forgets about, and children that nobody waits for.
+    // The engine leaves a daemon and several orphans behind.
     member.behave(
         "engine",
         "for i in 1 2 3; do (setsid true &); done; setsid sleep 600 &",
     );
     start_contained(&mut member);
     member.wait("the API answers", || member.operator.get("/livez").is_ok());
-    member.show(&crate::support::view(1, false));
+    member.send_view(&crate::support::view(1, false));
     assert_eq!(
         member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
         "done"
@@ -99,47 +99,47 @@ fn a_member_lives_and_ends_in_its_container() {
     let zombies = || {
         let all = std::fs::read_dir("/proc").unwrap().flatten();
         let stats = all.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
-        let keeper = processes(&member)[0].0;
+        let supervisor = processes(&member)[0].0;
         stats
-            .filter(|stat| stat.contains(&format!(") Z {keeper} ")))
+            .filter(|stat| stat.contains(&format!(") Z {supervisor} ")))
             .count()
     };
     member.wait("no zombie", || zombies() == 0);
-    let keeper = processes(&member)
+    let supervisor = processes(&member)
         .into_iter()
         .find(|(_, line)| line.contains("\0keeper\0"))
         .unwrap()
         .0;
     let all: Vec<Pid> = processes(&member).into_iter().map(|(pid, _)| pid).collect();
-    kill(keeper, Signal::SIGTERM).unwrap();
+    kill(supervisor, Signal::SIGTERM).unwrap();
     member.wait("everything ended", || !all.iter().any(|pid| is_alive(*pid)));
     assert_eq!(member.exit_code(), Some(0));
     assert!(member.log().contains("engine stops"));
 }
 
 #[test]
-fn a_log_that_nobody_reads_holds_nothing_up() {
+fn an_unread_log_does_not_block_the_agent() {
     let mut member = TestMember::usual();
     member.behave(
         "engine",
         "touch $root/run/db/up; trap 'exit 0' TERM; while :; do echo flood flood flood; done",
     );
-    let command = member.keeper_command(&[]);
+    let command = member.supervisor_command(&[]);
     let (reader, writer) = std::io::pipe().unwrap();
     member.spawn(command, Stdio::from(writer));
     member.wait("the API answers", || member.operator.get("/livez").is_ok());
-    member.show(&crate::support::view(1, false));
+    member.send_view(&crate::support::view(1, false));
     assert_eq!(
         member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
         "done"
     );
-    let pilot = member.pilot();
+    let runtime = member.runtime();
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(
         member.operate(&operation("join", Act::Verb(Verb::Join)))["state"],
         "done"
     );
-    assert_eq!(member.pilot(), pilot);
+    assert_eq!(member.runtime(), runtime);
     assert!(member.engine().is_some());
     assert_eq!(member.terminate(), Some(0));
     drop(reader);

@@ -1,10 +1,10 @@
-//! Members that elect: real agents and processes on addresses of their own, with an engine whose data
-//! never grows.
+//! Election tests. Each member is a real agent with its own address and an engine whose position
+//! never changes.
 
 use std::sync::Arc;
 
-use backlot_agent::pilot::elections::file::StateFile;
 use backlot_agent::process::is_alive;
+use backlot_agent::runtime::elections::file::StateFile;
 use backlot_election::{Durability, Stored};
 use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::operation::Act;
@@ -14,20 +14,20 @@ use backlot_standard::view::ClusterView;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::client::Authority;
+use crate::client::TestCa;
 use crate::support::{TestMember, free_port, member, operation, view};
 
 const VERBS: &[&str] = &[
     "render", "prepare", "found", "clone", "health", "role", "promote", "demote", "follow", "fence",
 ];
-/// A role whose position stays.
+/// A `role` script with a constant position.
 const ROLE: &str = r#"
 if [ -e "$DB_ROOT/run/db/writable" ]; then role=leader writable=true; else role=follower writable=false; fi
 result '{"output": {"role": "'$role'", "writable": '$writable', "position": {"offset": 5}}}'
 exit 0
 "#;
 
-/// Three members.
+/// A group of members, three by default.
 pub struct Group {
     pub hang_timeout_seconds: Option<u32>,
     pub members: Vec<TestMember>,
@@ -36,7 +36,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the members; the first founds, the others are cloned and get their votes.
+    /// Starts the members. The first bootstraps; the others clone it and become voters.
     pub fn start() -> Self {
         Self::start_with(3)
     }
@@ -46,12 +46,12 @@ impl Group {
     }
 
     fn start_of(verbs: &[&str], count: u32) -> Self {
-        let authority = Arc::new(Authority::new());
+        let ca = Arc::new(TestCa::new());
         let port = free_port();
         let of = |ordinal: u32| {
             let host = format!("127.0.1.{}", ordinal + 1);
             let name = format!("orders-{ordinal}");
-            TestMember::of(authority.clone(), verbs, &name, (&host, port))
+            TestMember::of(ca.clone(), verbs, &name, (&host, port))
         };
         let mut members: Vec<TestMember> = (0..count).map(of).collect();
         for member in &mut members {
@@ -65,23 +65,23 @@ impl Group {
             hang_timeout_seconds: None,
             durability: DurabilityLevel::Quorum,
         };
-        let founder = &group.members[0];
-        founder.show(&elected(view(1, false)));
-        let report = founder.operate(&operation("found", Act::Verb(Verb::Found)));
-        assert_eq!(report["state"], "done", "{report}\n{}", founder.log());
-        group.show(MemberState::Joining);
+        let first = &group.members[0];
+        first.send_view(&elected(view(1, false)));
+        let report = first.operate(&operation("found", Act::Verb(Verb::Found)));
+        assert_eq!(report["state"], "done", "{report}\n{}", first.log());
+        group.send_view(MemberState::Joining);
         for member in &group.members[1..] {
             member.wait("a clone follows", || follows(member));
         }
-        group.show(MemberState::Joined);
+        group.send_view(MemberState::Joined);
         for member in &group.members {
             member.wait("all vote", || voters(member) == count as usize);
         }
         group
     }
 
-    /// Shows everybody a newer view, in which the second and third member are in this state.
-    pub fn show(&mut self, state: MemberState) {
+    /// Sends all members a new view, in which every member except the first is in `state`.
+    pub fn send_view(&mut self, state: MemberState) {
         self.generation += 1;
         let mut view = elected(view(self.generation, true));
         view.durability = Some(self.durability);
@@ -102,11 +102,11 @@ impl Group {
             })
             .collect();
         for member in &self.members {
-            member.show(&view);
+            member.send_view(&view);
         }
     }
 
-    /// The newest term that anybody knows.
+    /// The highest term that any member has stored.
     pub fn term(&self) -> u64 {
         let registers = self
             .members
@@ -115,7 +115,7 @@ impl Group {
         registers.map(|register| register.term).max().unwrap_or(0)
     }
 
-    /// The member that takes writes, once there is one besides `former`.
+    /// Waits until a member other than `former` accepts writes, and returns its index.
     pub fn wait_for_leader(&self, former: Option<usize>) -> usize {
         let leader = || {
             let others = (0..3).filter(|index| Some(*index) != former);
@@ -124,7 +124,7 @@ impl Group {
                 .find(|index| takes_writes(&self.members[*index]))
         };
         let witness = former.map_or(0, |former| (former + 1) % 3);
-        self.members[witness].wait("somebody leads", || leader().is_some());
+        self.members[witness].wait("a leader", || leader().is_some());
         leader().unwrap()
     }
 }
@@ -146,7 +146,7 @@ fn elected(mut view: ClusterView) -> ClusterView {
 }
 
 fn stored(member: &TestMember) -> Option<Stored> {
-    StateFile::look(&member.path("data/.backlot"))
+    StateFile::peek(&member.path("data/.backlot"))
 }
 
 fn voters(member: &TestMember) -> usize {
@@ -163,15 +163,15 @@ pub fn takes_writes(member: &TestMember) -> bool {
     member.engine().is_some() && member.path("run/db/writable").exists()
 }
 
-/// Nobody else can lead, so there is nothing to wait for.
+/// No other member can become the leader, so there is no lease to wait for.
 #[test]
-fn the_only_voter_goes_on_leading_when_its_pilot_dies() {
+fn the_only_voter_keeps_leading_when_its_runtime_crashes() {
     let group = Group::start_with(1);
     let member = &group.members[0];
     let engine = member.engine();
-    kill(member.pilot(), Signal::SIGKILL).unwrap();
-    member.wait("the next pilot knows its role", || {
-        member.log().matches("the pilot is at work").count() == 2
+    kill(member.runtime(), Signal::SIGKILL).unwrap();
+    member.wait("the next runtime knows its role", || {
+        member.log().matches("the runtime is ready").count() == 2
             && member.status().role.is_some_and(|role| role.writable)
     });
     assert_eq!(member.engine(), engine);
@@ -188,7 +188,7 @@ fn a_dead_leader_is_replaced_and_follows_when_it_is_back() {
     assert_ne!(second, first);
     group.members[first].start();
     let back = &group.members[first];
-    back.wait("it follows the new leader", || {
+    back.wait("the former leader follows the new leader", || {
         let register = stored(back).and_then(|stored| stored.register);
         register.is_some_and(|register| register.term >= elected)
             && follows(back)
@@ -196,27 +196,27 @@ fn a_dead_leader_is_replaced_and_follows_when_it_is_back() {
     });
 }
 
-/// The keeper ends the engine when the lease does, so that nobody confirms writes beside the next leader.
+/// The supervisor kills the engine at lease expiry, so two leaders never acknowledge writes.
 #[test]
-fn a_leader_whose_agent_hangs_is_ended_before_anybody_leads_again() {
+fn a_leader_with_a_hung_agent_is_fenced_before_the_next_leader_is_elected() {
     let group = Group::start();
     let first = group.wait_for_leader(None);
     let engine: Pid = group.members[first].engine().unwrap();
     let before = group.term();
-    kill(group.members[first].pilot(), Signal::SIGSTOP).unwrap();
+    kill(group.members[first].runtime(), Signal::SIGSTOP).unwrap();
     let witness = &group.members[(first + 1) % 3];
     witness.wait("the next election is won", || group.term() > before);
     assert!(!is_alive(engine), "{}", group.members[first].log());
 }
 
 #[test]
-fn rare_polls_do_not_delay_the_end_of_an_engine_that_was_found_hung() {
+fn a_long_poll_interval_does_not_delay_stopping_a_hung_engine() {
     let mut member = TestMember::new(VERBS);
     member.edit_manifest(
         "poll: {seconds: 1}",
         "poll: {seconds: 600}\nelections: agent",
     );
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "health",
         "result '{\"output\":{\"process\":\"hung\",\"ready\":false}}'; exit 0",
@@ -228,9 +228,9 @@ fn rare_polls_do_not_delay_the_end_of_an_engine_that_was_found_hung() {
     });
 }
 
-/// Whoever ends a container, a node that is drained for example, waits for no lease.
+/// After a graceful termination, as in a node drain, failover does not wait for the lease.
 #[test]
-fn a_leader_that_ends_in_order_resigns() {
+fn a_leader_resigns_on_graceful_shutdown() {
     let mut group = Group::start();
     let first = group.wait_for_leader(None);
     assert_eq!(group.members[first].terminate(), Some(0));
@@ -242,7 +242,7 @@ fn a_leader_that_ends_in_order_resigns() {
     assert_eq!(election.voters.len(), 3);
 }
 
-/// On a busy machine the verb takes longer than it may.
+/// On a busy machine, `fence` can exceed its timeout.
 #[test]
 fn a_follower_that_is_slow_to_leave_its_leader_keeps_its_engine() {
     let mut group = Group::start();
@@ -264,9 +264,9 @@ fn a_follower_that_is_slow_to_leave_its_leader_keeps_its_engine() {
     assert_eq!(engines(&group), before);
 }
 
-/// The verb is cancelled, its engine must stop, and that takes a verb as well.
+/// Cancelling `fence` stops the engine, which requires another verb call (`pre-stop`).
 #[test]
-fn a_member_ends_in_order_amid_an_election() {
+fn a_member_shuts_down_gracefully_during_an_election() {
     let mut group = Group::start_of(&[VERBS, &["pre-stop"]].concat(), 3);
     let first = group.wait_for_leader(None);
     let second = (first + 1) % 3;
@@ -279,7 +279,7 @@ fn a_member_ends_in_order_amid_an_election() {
     assert!(start.elapsed().as_secs() < 20, "{}", member.log());
 }
 
-/// Settled only when it is in force, whatever was asked for.
+/// The leader reports the durability in effect, not the requested durability.
 #[test]
 fn another_durability_is_agreed_on_and_reported_by_the_leader() {
     let mut group = Group::start();
@@ -289,13 +289,13 @@ fn another_durability_is_agreed_on_and_reported_by_the_leader() {
         (DurabilityLevel::Quorum, Durability::Quorum),
     ] {
         group.durability = level;
-        group.show(MemberState::Joined);
+        group.send_view(MemberState::Joined);
         let leader = &group.members[first];
-        leader.wait("the leader promises it", || {
+        leader.wait("the leader reports the durability", || {
             leader.status().config.durability == Some(level)
         });
         for member in &group.members {
-            member.wait("everybody knows", || {
+            member.wait("the member has stored the durability", || {
                 let register = stored(member).and_then(|stored| stored.register);
                 register.is_some_and(|register| register.durability == agreed)
             });
@@ -303,7 +303,7 @@ fn another_durability_is_agreed_on_and_reported_by_the_leader() {
     }
 }
 
-/// What it has may be confirmed, so its data is replaced with the leader's leave.
+/// The member may hold acknowledged writes, so replacing its data needs the leader's permission.
 #[test]
 fn a_member_too_far_behind_gets_a_new_copy() {
     let mut group = Group::start();
@@ -317,16 +317,16 @@ fn a_member_too_far_behind_gets_a_new_copy() {
     let follows_before = member.calls("follow").len();
     member.kill();
     member.start();
-    member.wait("it follows with new data", || {
+    member.wait("the member follows with new data", || {
         let calls = member.calls("follow").len();
         member.path("copied").exists() && calls > follows_before + 1 && follows(member)
     });
     assert!(voters(member) == 3, "{}", member.log());
 }
 
-/// Its engine takes the copy while it runs, and goes on with it.
+/// The engine resynchronizes while running and needs no restart.
 #[test]
-fn a_member_whose_image_has_no_clone_replaces_its_data_with_leave_as_well() {
+fn a_member_without_the_clone_verb_replaces_its_data_with_permission() {
     let verbs: Vec<_> = VERBS
         .iter()
         .copied()
@@ -345,7 +345,7 @@ fn a_member_whose_image_has_no_clone_replaces_its_data_with_leave_as_well() {
     );
     member.kill();
     member.start();
-    member.wait("it follows with new data", || {
+    member.wait("the member follows with new data", || {
         member.path("copied").exists()
             && follows(member)
             && member.status().role.is_some_and(|role| !role.writable)
@@ -355,7 +355,7 @@ fn a_member_whose_image_has_no_clone_replaces_its_data_with_leave_as_well() {
     assert_eq!(member.calls("follow").len(), calls, "{}", member.log());
 }
 
-/// Whatever made the image call it so, the copy comes from the leader and with its leave.
+/// Data that the image reports as stale is cloned from the leader, with the leader's permission.
 #[test]
 fn a_member_with_stale_data_gets_a_new_copy() {
     copies_instead_of("stale");
@@ -383,16 +383,16 @@ fn copies_instead_of(data: &str) {
     );
     let follows_before = member.calls("follow").len();
     member.start();
-    member.wait("it follows with new data", || {
+    member.wait("the member follows with new data", || {
         member.path("copied").exists()
             && member.calls("follow").len() > follows_before
             && follows(member)
     });
 }
 
-/// It could vote against what it had promised.
+/// Without its election state, the member could contradict its earlier votes.
 #[test]
-fn a_leader_that_forgot_its_votes_says_so_and_another_one_leads() {
+fn a_leader_that_lost_its_election_state_is_blocked_and_replaced() {
     let mut group = Group::start();
     let first = group.wait_for_leader(None);
     let member = &mut group.members[first];
@@ -404,9 +404,9 @@ fn a_leader_that_forgot_its_votes_says_so_and_another_one_leads() {
     assert!(!takes_writes(&group.members[first]));
 }
 
-/// Its leader may have dropped what it kept for this member, which nobody else notices.
+/// The leader may have discarded the log retained for this follower. Only the follower notices.
 #[test]
-fn a_follower_that_loses_its_stream_is_told_anew_whom_to_follow() {
+fn follow_is_repeated_when_a_follower_loses_its_stream() {
     let group = Group::start();
     let first = group.wait_for_leader(None);
     let member = &group.members[(first + 1) % 3];
@@ -417,12 +417,12 @@ fn a_follower_that_loses_its_stream_is_told_anew_whom_to_follow() {
     );
     member.behave("follow", r#"rm -f "$DB_ROOT/cut""#);
     std::fs::write(member.path("cut"), "").unwrap();
-    member.wait("it is told", || !member.path("cut").exists());
+    member.wait("follow is called", || !member.path("cut").exists());
     assert_eq!(member.calls("follow").len(), before + 1);
 }
 
 #[test]
-fn a_leader_hands_over_to_whom_somebody_wants_and_everybody_else_refuses() {
+fn only_the_leader_accepts_a_switchover_and_only_to_a_known_member() {
     let group = Group::start();
     let first = group.wait_for_leader(None);
     let (next, other) = ((first + 1) % 3, (first + 2) % 3);
@@ -442,9 +442,9 @@ fn a_leader_hands_over_to_whom_somebody_wants_and_everybody_else_refuses() {
     assert_eq!(group.wait_for_leader(Some(first)), next);
 }
 
-/// Nothing but a person's word makes one of three lead.
+/// One member of three can lead only after an explicit recovery request.
 #[test]
-fn a_member_leads_alone_only_after_a_person_gave_up_the_others() {
+fn a_member_leads_alone_only_after_quorum_recovery() {
     let mut group = Group::start();
     let first = group.wait_for_leader(None);
     let left = (first + 1) % 3;
@@ -462,17 +462,17 @@ fn a_member_leads_alone_only_after_a_person_gave_up_the_others() {
     assert!(!takes_writes(&group.members[left]));
     let report = recover(&group);
     assert_eq!(report["state"], "done", "{report}");
-    group.members[left].wait("it leads alone", || takes_writes(&group.members[left]));
+    group.members[left].wait("a sole leader", || takes_writes(&group.members[left]));
 }
 
 #[test]
 fn a_delayed_leader_without_a_cpu_limit_raises_its_lease() {
     let group = Group::start();
     let leader = &group.members[group.wait_for_leader(None)];
-    let pilot = leader.pilot();
+    let runtime = leader.runtime();
     leader.wait("a longer lease", || {
         for (signal, millis) in [(Signal::SIGSTOP, 650), (Signal::SIGCONT, 700)] {
-            kill(pilot, signal).unwrap();
+            kill(runtime, signal).unwrap();
             std::thread::sleep(std::time::Duration::from_millis(millis));
         }
         leader

@@ -1,4 +1,4 @@
-//! What goes wrong around a member, and what must then happen.
+//! Tests for failures of the engine, verbs and volumes.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -27,10 +27,10 @@ fn read_pid(member: &TestMember, file: &str) -> Pid {
 }
 
 #[test]
-fn a_crashed_engine_is_restarted_with_a_growing_pause_and_its_last_words_are_kept() {
+fn a_crashed_engine_is_restarted_with_backoff_and_its_output_is_reported() {
     let mut member = TestMember::usual();
-    member.start_founded();
-    // Only an engine that never was up has last words that are told.
+    member.bootstrap();
+    // Output is reported only for an engine that was never up.
     let starting = "result '{\"output\":{\"process\":\"starting\",\"ready\":false}}'; exit 0";
     member.behave("health", starting);
     member.behave(
@@ -60,19 +60,19 @@ fn a_crashed_engine_is_restarted_with_a_growing_pause_and_its_last_words_are_kep
     });
     member.behave("engine", "true");
     member.behave("health", "true");
-    // A new view is a reason to try at once.
-    member.show(&view(3, true));
+    // A new view resets the backoff.
+    member.send_view(&view(3, true));
     member.wait_phase(EnginePhase::Running);
 }
 
 #[test]
-fn the_engines_end_takes_everything_with_it_that_it_started() {
+fn an_engine_exit_kills_all_its_descendants() {
     let mut member = TestMember::usual();
     member.behave(
         "engine",
         "setsid sh -c 'echo $$ >'$root'/daemon; sleep 600' &",
     );
-    member.start_founded();
+    member.bootstrap();
     let daemon = read_pid(&member, "daemon");
     kill(member.engine().unwrap(), Signal::SIGKILL).unwrap();
     member.wait("a second start", || member.status().engine.starts == 2);
@@ -82,7 +82,7 @@ fn the_engines_end_takes_everything_with_it_that_it_started() {
 #[test]
 fn a_deadline_kills_everything_that_a_verb_started() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "join",
         "setsid sh -c 'setsid sh -c \"echo \\$\\$ >$DB_ROOT/grandchild; sleep 600\" & sleep 600' \
@@ -103,7 +103,7 @@ fn a_deadline_kills_everything_that_a_verb_started() {
         member.report("join")["result"]["error"]["code"],
         "DeadlineExceeded"
     );
-    // It is called again with the same id.
+    // The verb is retried with the same operation id.
     member.behave("join", "true");
     member.wait("done", || member.report("join")["state"] == "done");
     let calls = member.calls("join");
@@ -117,7 +117,7 @@ fn a_deadline_kills_everything_that_a_verb_started() {
 #[test]
 fn a_verb_leaves_no_process_behind_even_when_it_is_done() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "join",
         "setsid sh -c 'echo $$ >'$DB_ROOT'/left; sleep 600' & while [ ! -s $DB_ROOT/left ]; do \
@@ -132,20 +132,20 @@ fn a_verb_leaves_no_process_behind_even_when_it_is_done() {
 fn a_gigabyte_of_output_fills_neither_log_nor_memory() {
     let mut member = TestMember::usual();
     member.edit_manifest("join: {timeoutSeconds: 3}", "join: {timeoutSeconds: 120}");
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "join",
         "head -c 1G /dev/zero; yes | dd bs=1M count=64 iflag=fullblock 2>/dev/null",
     );
     let before = std::fs::metadata(member.path("log")).unwrap().len();
     member.post(&operation("join", Act::Verb(Verb::Join)));
-    let pilot = member.pilot();
+    let runtime = member.runtime();
     let limit = Instant::now() + Duration::from_secs(110);
     let mut peak = 0;
     while member.report("join")["state"] == "running" {
-        peak = peak.max(backlot_agent::process::resident_bytes(pilot).unwrap());
+        peak = peak.max(backlot_agent::process::resident_bytes(runtime).unwrap());
         assert!(Instant::now() < limit, "the flood takes too long");
-        // The agent answers all the while.
+        // The agent stays responsive.
         assert_eq!(member.operator.get("/livez").unwrap().status, 200);
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -157,10 +157,10 @@ fn a_gigabyte_of_output_fills_neither_log_nor_memory() {
 }
 
 #[test]
-fn a_result_that_grows_without_end_ends_the_call() {
+fn an_oversized_result_kills_the_call() {
     let mut member = TestMember::usual();
     member.edit_manifest("join: {timeoutSeconds: 3}", "join: {timeoutSeconds: 60}");
-    member.start_founded();
+    member.bootstrap();
     member.behave("join", "cat /dev/zero >$DB_RESULT");
     member.post(&operation("join", Act::Verb(Verb::Join)));
     member.wait("too large", || {
@@ -178,15 +178,15 @@ fn a_result_that_grows_without_end_ends_the_call() {
 }
 
 #[test]
-fn garbage_is_unknown_and_five_times_unknown_is_failed() {
+fn an_invalid_result_is_unknown_and_fails_after_five_attempts() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave("join", "printf 'no json' >$DB_RESULT; exit 0");
     member.post(&operation("join", Act::Verb(Verb::Join)));
     member.wait("garbage", || {
         member.report("join")["result"]["error"]["code"] == "GarbageResult"
     });
-    // Between the calls lie 1 + 2 + 4 + 8 seconds.
+    // The backoff between the calls totals 1 + 2 + 4 + 8 seconds.
     member.wait("failed", || member.report("join")["state"] == "failed");
     assert_eq!(member.calls("join").len(), 5);
     member.behave("join", "true");
@@ -200,10 +200,10 @@ fn garbage_is_unknown_and_five_times_unknown_is_failed() {
 #[test]
 fn a_lost_reply_is_read_again_and_nothing_runs_twice() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave("join", "sleep 1");
     let body = serde_json::to_vec(&operation("join", Act::Verb(Verb::Join))).unwrap();
-    // The connection is gone before the answer comes.
+    // Close the connection before the response arrives.
     let mut stream = member.operator.open().unwrap();
     write!(
         stream,
@@ -213,11 +213,11 @@ fn a_lost_reply_is_read_again_and_nothing_runs_twice() {
     .unwrap();
     stream.write_all(&body).unwrap();
     stream.flush().unwrap();
-    member.wait("it began", || member.calls("join").len() == 1);
+    member.wait("join is called", || member.calls("join").len() == 1);
     drop(stream);
     let report = member.operate(&operation("join", Act::Verb(Verb::Join)));
     assert_eq!(report["state"], "done");
-    // Also after the container was restarted.
+    // The result also survives a container restart.
     assert_eq!(member.terminate(), Some(0));
     member.start();
     assert_eq!(member.report("join"), report);
@@ -229,16 +229,16 @@ fn a_lost_reply_is_read_again_and_nothing_runs_twice() {
 }
 
 #[test]
-fn an_operation_goes_on_after_the_pilot_died_in_it() {
+fn an_operation_resumes_after_a_runtime_crash() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "join",
         "echo $$ >$DB_ROOT/joining; [ $DB_ATTEMPT -gt 1 ] || sleep 600",
     );
     member.post(&operation("join", Act::Verb(Verb::Join)));
     let verb = read_pid(&member, "joining");
-    kill(member.pilot(), Signal::SIGKILL).unwrap();
+    kill(member.runtime(), Signal::SIGKILL).unwrap();
     member.wait("done", || {
         member
             .operator
@@ -250,13 +250,13 @@ fn an_operation_goes_on_after_the_pilot_died_in_it() {
 }
 
 #[test]
-fn somebody_elses_volume_is_neither_started_nor_written_to() {
+fn a_foreign_volume_is_neither_started_nor_modified() {
     let mut member = TestMember::usual();
     std::fs::create_dir(member.path("data/.backlot")).unwrap();
     let stamp = r#"{"clusterUid":"other","member":"orders-0","incarnation":"1"}"#;
     std::fs::write(member.path("data/.backlot/identity.json"), stamp).unwrap();
     member.start();
-    member.show(&view(2, true));
+    member.send_view(&view(2, true));
     member.wait_blocked("ForeignVolume");
     let report = member.operate_once(&operation("found", Act::Verb(Verb::Found)));
     assert_eq!(
@@ -279,7 +279,7 @@ fn somebody_elses_volume_is_neither_started_nor_written_to() {
 fn a_verb_that_cannot_be_executed_fails_with_its_reason() {
     let mut member = TestMember::usual();
     std::fs::write(member.path("db/verbs/join"), "#!/no/such/shell\n").unwrap();
-    member.start_founded();
+    member.bootstrap();
     let report = member.operate(&operation("join", Act::Verb(Verb::Join)));
     assert_eq!(
         (&report["state"], &report["exit"]),
@@ -289,7 +289,7 @@ fn a_verb_that_cannot_be_executed_fails_with_its_reason() {
 }
 
 #[test]
-fn a_volume_that_becomes_usable_is_taken_up() {
+fn a_volume_that_becomes_usable_is_claimed() {
     let mut member = TestMember::usual();
     std::fs::remove_dir(member.path("data")).unwrap();
     member.start();
@@ -301,7 +301,7 @@ fn a_volume_that_becomes_usable_is_taken_up() {
             .get("/v1/status")
             .is_ok_and(|answer| answer.body.contains("incarnation"))
     });
-    member.show(&view(1, false));
+    member.send_view(&view(1, false));
     assert_eq!(
         member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
         "done"
@@ -309,9 +309,9 @@ fn a_volume_that_becomes_usable_is_taken_up() {
 }
 
 #[test]
-fn operations_on_somebody_elses_volume_are_not_gone_on_with() {
+fn operations_on_a_foreign_volume_are_not_resumed() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave("join", "exit 10");
     member.post(&operation("join", Act::Verb(Verb::Join)));
     assert_eq!(member.report("join")["state"], "running");
@@ -333,15 +333,15 @@ fn files_without_a_stamp_are_foreign() {
     let mut member = TestMember::usual();
     std::fs::write(member.path("data/somebody"), "").unwrap();
     member.start();
-    member.show(&view(2, true));
+    member.send_view(&view(2, true));
     member.wait_blocked("ForeignVolume");
     assert!(!member.path("data/.backlot").exists());
 }
 
 #[test]
-fn a_wiped_member_is_neither_founded_nor_started_until_it_is_admitted() {
+fn a_wiped_member_neither_bootstraps_nor_starts_until_admitted() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     assert_eq!(member.terminate(), Some(0));
     std::fs::remove_dir_all(member.path("data/db")).unwrap();
     member.start();
@@ -352,17 +352,17 @@ fn a_wiped_member_is_neither_founded_nor_started_until_it_is_admitted() {
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(member.calls("found").len(), 1);
     assert_eq!(member.status().engine.starts, 0);
-    // The operator admits it anew.
+    // The operator admits the member again.
     let mut admitted = view(3, true);
     admitted.members[0].state = MemberState::Joining;
-    member.show(&admitted);
+    member.send_view(&admitted);
     member.wait_phase(EnginePhase::Running);
 }
 
 #[test]
 fn data_that_turns_out_foreign_after_the_start_is_stopped_and_not_started_again() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "post-start"]);
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "post-start",
         "result '{\"error\":{\"code\":\"OtherCluster\",\"message\":\"the data is of cluster \
@@ -384,7 +384,7 @@ fn data_that_turns_out_foreign_after_the_start_is_stopped_and_not_started_again(
         (member.status().engine.phase, member.status().engine.starts),
         (EnginePhase::Waiting, 1)
     );
-    // Somebody looked into it.
+    // An administrator fixes the problem and requests a restart.
     member.behave("post-start", "true");
     assert_eq!(
         member.operate(&operation("go", Act::Restart))["state"],
@@ -399,20 +399,20 @@ fn a_replaced_volume_waits_until_the_view_names_it() {
     let mut known = view(1, true);
     known.members[0].incarnation = "another".to_owned();
     known.members[0].state = MemberState::Joining;
-    member.show(&known);
+    member.send_view(&known);
     member.wait_blocked("VolumeReplaced");
     known.generation = 2;
     known.members[0].incarnation = member.status().incarnation.unwrap();
-    member.show(&known);
+    member.send_view(&known);
     member.wait_phase(EnginePhase::Running);
 }
 
 #[test]
 fn a_full_disk_fails_operations_and_breaks_nothing() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     let engine = member.engine();
-    // Root is not stopped by modes; a directory in the journal's place stops everybody.
+    // Root ignores file modes, so replace the journal with a directory to make writes fail.
     let journal = member.path("data/.backlot/operations.jsonl");
     let aside = member.path("journal-aside");
     std::fs::rename(&journal, &aside).unwrap();
@@ -434,9 +434,9 @@ fn a_full_disk_fails_operations_and_breaks_nothing() {
 }
 
 #[test]
-fn a_broken_render_stops_nothing_and_a_corrected_view_goes_on_at_once() {
+fn a_failing_render_keeps_the_engine_running_and_a_corrected_view_applies_immediately() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "render",
         "grep -q '^greeting=bad' $DB_CONFIG && { echo bad greeting >&2; exit 20; }; true",
@@ -447,13 +447,13 @@ fn a_broken_render_stops_nothing_and_a_corrected_view_goes_on_at_once() {
         .unwrap()
         .config
         .insert("greeting".to_owned(), "bad".to_owned());
-    member.show(&bad);
+    member.send_view(&bad);
     assert_eq!(member.status().engine.phase, EnginePhase::Running);
     member.post(&operation("restart", Act::Restart));
     member.wait("the error is shown", || {
         member.status().config.error.is_some()
     });
-    member.show(&view(4, true));
+    member.send_view(&view(4, true));
     member.wait_phase(EnginePhase::Running);
     assert_eq!(member.status().config.error, None);
 }

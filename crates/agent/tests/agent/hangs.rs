@@ -18,7 +18,7 @@ const TIMEOUT: u32 = 4;
 fn group(members: u32) -> Group {
     let mut group = Group::start_with(members);
     group.hang_timeout_seconds = Some(TIMEOUT);
-    group.show(MemberState::Joined);
+    group.send_view(MemberState::Joined);
     group
 }
 
@@ -41,7 +41,7 @@ fn stall_volume(member: &TestMember) {
 fn a_busy_engine_that_does_not_answer_stays_ready() {
     let mut member = TestMember::usual();
     member.behave("engine", "(until [ -e $root/spin ]; do sleep 0.1; done; exec timeout 60 nice -n 19 sh -c 'while :; do :; done') &");
-    member.start_founded();
+    member.bootstrap();
     std::fs::write(member.path("spin"), "").unwrap();
     sleep(Duration::from_secs(1));
     report(&member, "hung");
@@ -56,7 +56,7 @@ fn a_busy_engine_that_does_not_answer_stays_ready() {
 #[test]
 fn a_single_engine_that_alternates_between_hung_and_stuck_is_restarted() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     let script = r#"if rmdir $odd; then state=stuck; else mkdir $odd; state=hung; fi
         result '{"output":{"process":"'$state'","ready":false}}'; exit 0"#;
     let odd = member.path("odd");
@@ -85,7 +85,7 @@ fn slow_polls_leave_most_of_the_time_to_a_starting_engine() {
     let mut member = TestMember::usual();
     member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");
     member.edit_manifest("maxSeconds: 20", "maxSeconds: 600");
-    member.start_founded();
+    member.bootstrap();
     let output = r#"{"output":{"process":"starting","ready":false}}"#;
     let polls = member.path("polls").display().to_string();
     let script = format!("date +%s%3N >>{polls}; sleep 1; result '{output}'; exit 0");
@@ -112,7 +112,7 @@ fn a_stuck_leader_is_replaced() {
     assert!(
         group.members[first]
             .log()
-            .contains("it cannot serve any client")
+            .contains("the engine cannot serve any client")
     );
 }
 
@@ -125,7 +125,8 @@ fn an_engine_that_is_stuck_from_its_start_is_restarted() {
     report(member, "stuck");
     member.start();
     member.wait("the stuck engine is restarted", || {
-        member.log().contains("it cannot serve any client") && member.status().engine.starts > 1
+        member.log().contains("the engine cannot serve any client")
+            && member.status().engine.starts > 1
     });
 }
 
@@ -170,11 +171,11 @@ fn no_engine_is_killed_when_all_volumes_stall() {
 fn the_only_member_is_restarted_if_it_stays_stuck() {
     let mut group = group(1);
     group.hang_timeout_seconds = Some(1);
-    group.show(MemberState::Joined);
+    group.send_view(MemberState::Joined);
     let member = &group.members[0];
     report(member, "stuck");
     member.wait("a kill", || {
-        member.log().contains("it cannot serve any client")
+        member.log().contains("the engine cannot serve any client")
     });
 }
 
@@ -227,8 +228,8 @@ fn a_forced_member_leads_without_a_majority_a_position_or_its_votes() {
         chosen.behave("role", "exit 30");
         chosen.start();
         let body = serde_json::to_vec(&force).unwrap();
-        chosen.wait("it accepts writes", || {
-            // The pilot restarts after it has replaced a lost state.
+        chosen.wait("the member accepts writes", || {
+            // The runtime restarts after it has replaced a lost state.
             let _ = chosen.operator.request("POST", "/v1/operations", "", &body);
             takes_writes(chosen)
         });
@@ -263,7 +264,7 @@ fn a_forced_recovery_reports_that_it_cannot_replace_a_truncated_state() {
         blocked.is_some_and(|it| it.message.contains("the forced recovery failed"))
     });
     std::fs::remove_dir(obstacle).unwrap();
-    member.wait("it accepts writes", || {
+    member.wait("the member accepts writes", || {
         request();
         takes_writes(member)
     });

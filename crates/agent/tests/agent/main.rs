@@ -1,22 +1,21 @@
-//! The agent as it runs: real processes, real TLS, the fixture image; only the container is
-//! missing.
+//! Integration tests of the agent with real processes, real TLS and a fixture image.
 #![expect(clippy::unwrap_used, reason = "test support")]
 
-mod by_hand;
 mod client;
 mod container;
-mod doors;
 mod elections;
 mod faults;
 mod hangs;
-mod life;
+mod lifecycle;
+mod manual_call;
 mod monitor;
 mod mover;
 mod namespaces;
-mod numbers;
-mod pilot;
 mod polls;
+mod resource_usage;
 mod security;
 mod settings;
+mod supervision;
 mod support;
+mod tls_and_accounts;
 mod volume;

@@ -1,4 +1,4 @@
-//! Metrics are for the certificate that the view names, and that one is for nothing else.
+//! Tests that only the certificate pinned in the view can read metrics, and has no other access.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -7,28 +7,22 @@ use std::sync::Arc;
 use backlot_standard::layout::names;
 use rcgen::KeyPair;
 
-use crate::client::{Authority, Client, der};
+use crate::client::{Client, TestCa, der};
 use crate::support::{MEMBER, TestMember, UID, free_port, view};
 
-/// An address of its own, since the port after the API's may be another test's.
+/// A dedicated address, because another test may be using the port after the API port.
 const HOST: &str = "127.0.0.77";
 
 #[test]
 fn only_the_monitor_reads_metrics_and_it_reads_nothing_else() {
     let verbs = ["render", "prepare", "found", "health", "role"];
-    let mut member = TestMember::of(
-        Arc::new(Authority::new()),
-        &verbs,
-        MEMBER,
-        (HOST, free_port()),
-    );
+    let mut member = TestMember::of(Arc::new(TestCa::new()), &verbs, MEMBER, (HOST, free_port()));
     let exporter = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = exporter.local_addr().unwrap().port();
     member.edit_manifest("ports:", &format!("metrics: {{port: m, path: /own}}\nports:\n  - {{name: m, port: {port}, purpose: metrics}}"));
-    member.start_founded();
-    let (certificate, key) = Authority::new().issue("monitor", true);
-    let client =
-        |identity, port| Client::new(&member.authority, identity, port).towards(MEMBER, HOST);
+    member.bootstrap();
+    let (certificate, key) = TestCa::new().issue("monitor", true);
+    let client = |identity, port| Client::new(&member.ca, identity, port).towards(MEMBER, HOST);
     let own = || {
         Some((
             certificate.clone(),
@@ -39,7 +33,7 @@ fn only_the_monitor_reads_metrics_and_it_reads_nothing_else() {
     assert!(monitor.get("/metrics").is_err());
     let digest = ring::digest::digest(&ring::digest::SHA256, &der(&certificate));
     view.monitor = Some(backlot_agent::hex::encode(digest.as_ref()));
-    member.show(&view);
+    member.send_view(&view);
     member.wait("metrics", || {
         monitor
             .get("/metrics")
@@ -72,11 +66,11 @@ fn only_the_monitor_reads_metrics_and_it_reads_nothing_else() {
     assert!(client(own(), member.port).get("/v1/view").is_err());
     for stranger in [
         None,
-        Some(member.authority.issue(&names::member(MEMBER, UID), false)),
+        Some(member.ca.issue(&names::member(MEMBER, UID), false)),
     ] {
         assert!(client(stranger, member.port + 1).get("/metrics").is_err());
     }
     (view.generation, view.monitor) = (4, None);
-    member.show(&view);
+    member.send_view(&view);
     assert!(monitor.get("/metrics").is_err());
 }

@@ -1,4 +1,4 @@
-//! What a mover gets of a member, and what it may do to it.
+//! Tests for the mover endpoints and their authorization.
 
 use std::io::Write as _;
 
@@ -10,7 +10,7 @@ use base64::Engine as _;
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 
-use crate::client::{Answer, Client};
+use crate::client::{Client, Response};
 use crate::support::{TestMember, UID, operation, view};
 
 fn member() -> (TestMember, Client) {
@@ -22,28 +22,28 @@ fn member_with(more: &str) -> (TestMember, Client) {
     let member = TestMember::new(&verbs.split(' ').collect::<Vec<_>>());
     let backup = format!("backup: {{methods: [{{name: all, consistency: exact}}], {more}}}");
     member.edit_manifest("standard: \"0.1\"", &format!("standard: \"0.4\"\n{backup}"));
-    let identity = member.authority.issue(&names::mover(UID), false);
-    let mover = Client::new(&member.authority, Some(identity), member.port);
+    let identity = member.ca.issue(&names::mover(UID), false);
+    let mover = Client::new(&member.ca, Some(identity), member.port);
     (member, mover)
 }
 
-fn call(mover: &Client, verb: &str, params: &Value, body: &[u8]) -> Answer {
+fn call(mover: &Client, verb: &str, params: &Value, body: &[u8]) -> Response {
     let headers = format!("te: trailers\r\nbacklot-params: {params}\r\n");
     mover
         .request("POST", &format!("/v1/data/{verb}"), &headers, body)
         .unwrap()
 }
 
-fn trailer(answer: &Answer) -> Value {
+fn trailer(answer: &Response) -> Value {
     let (_, report) = answer.body.split_once("backlot-report: ").unwrap();
     let report = base64::engine::general_purpose::STANDARD.decode(report.trim());
     serde_json::from_slice(&report.unwrap()).unwrap()
 }
 
 #[test]
-fn a_backup_ends_with_the_verbs_word_and_is_in_no_log() {
+fn a_backup_ends_with_an_outcome_trailer_and_its_data_is_not_logged() {
     let (mut member, mover) = member();
-    member.start_founded();
+    member.bootstrap();
     member.wait("ready", || {
         member.operator.get("/readyz").unwrap().status == 200
     });
@@ -60,9 +60,9 @@ fn a_backup_ends_with_the_verbs_word_and_is_in_no_log() {
 }
 
 #[test]
-fn a_mover_may_do_nothing_else_and_nobody_else_gets_the_data() {
+fn movers_are_limited_to_data_endpoints_and_members_cannot_use_them() {
     let (mut member, mover) = member();
-    member.start_founded();
+    member.bootstrap();
     assert_eq!(mover.get("/v1/status").unwrap().status, 403);
     assert_eq!(call(&mover, "found", &json!({}), b"").status, 403);
     assert_eq!(
@@ -70,19 +70,17 @@ fn a_mover_may_do_nothing_else_and_nobody_else_gets_the_data() {
         409
     );
     assert_eq!(mover.get("/v1/log/../db/rows").unwrap().status, 404);
-    let peer = member
-        .authority
-        .issue(&names::member("orders-1", UID), false);
-    let peer = Client::new(&member.authority, Some(peer), member.port);
+    let peer = member.ca.issue(&names::member("orders-1", UID), false);
+    let peer = Client::new(&member.ca, Some(peer), member.port);
     assert_eq!(call(&peer, "backup", &json!({}), b"").status, 403);
     assert!(member.calls("restore").is_empty() && member.calls("backup").is_empty());
 }
 
 #[test]
-fn a_restore_counts_only_after_its_end_and_a_broken_stream_has_none() {
+fn a_restore_completes_only_after_an_uninterrupted_last_part() {
     let (mut member, mover) = member();
     member.start();
-    member.show(&view(1, false));
+    member.send_view(&view(1, false));
     // `prepare` holds the volume until then, and a restore would be answered with Busy.
     member.wait_blocked("WaitingForFounding");
     member.behave(
@@ -98,9 +96,9 @@ fn a_restore_counts_only_after_its_end_and_a_broken_stream_has_none() {
     .unwrap();
     broken.flush().unwrap();
     let read = |name| std::fs::read_to_string(member.path(name)).unwrap_or_default();
-    member.wait("half is there", || read("got") == "half");
+    member.wait("half of the data arrived", || read("got") == "half");
     drop(broken);
-    member.wait("the verb is ended", || {
+    member.wait("the verb has exited", || {
         !std::path::Path::new("/proc")
             .join(read("pid").trim())
             .exists()
@@ -119,7 +117,7 @@ fn a_restore_counts_only_after_its_end_and_a_broken_stream_has_none() {
     assert_eq!(
         part("backup").status,
         409,
-        "what is whole is not begun anew"
+        "a completed restore must not start again"
     );
 
     member.kill();
@@ -133,9 +131,9 @@ fn a_restore_counts_only_after_its_end_and_a_broken_stream_has_none() {
 }
 
 #[test]
-fn a_member_that_runs_takes_a_backup_only_while_its_view_says_so_and_only_one() {
+fn a_running_member_restores_only_once_and_only_if_the_view_allows_it() {
     let (mut member, mover) = member_with("restorePhase: running");
-    member.start_founded();
+    member.bootstrap();
     member.wait("ready", || {
         member.operator.get("/readyz").unwrap().status == 200
     });
@@ -143,7 +141,7 @@ fn a_member_that_runs_takes_a_backup_only_while_its_view_says_so_and_only_one() 
     assert_eq!(give(json!({"part": "backup"})), 409);
     let mut restoring = view(3, true);
     restoring.restoring = true;
-    member.show(&restoring);
+    member.send_view(&restoring);
     assert_eq!(give(json!({"part": "backup", "directory": "/"})), 409);
     assert_eq!(
         ["backup", "end", "backup"].map(|part| give(json!({"part": part}))),
@@ -152,12 +150,12 @@ fn a_member_that_runs_takes_a_backup_only_while_its_view_says_so_and_only_one() 
 }
 
 #[test]
-fn a_spool_comes_with_a_start_and_goes_when_nobody_wants_it() {
+fn the_spool_is_created_at_start_and_removed_when_archiving_is_disabled() {
     let (mut member, mover) = member();
-    member.start_founded();
-    let mut wanted = view(3, true);
-    wanted.log_archive = true;
-    member.show(&wanted);
+    member.bootstrap();
+    let mut desired = view(3, true);
+    desired.log_archive = true;
+    member.send_view(&desired);
     assert_eq!(
         member.status().config.pending_restart,
         ["backup.logArchive"]
@@ -187,7 +185,7 @@ fn a_spool_comes_with_a_start_and_goes_when_nobody_wants_it() {
     mover.request("PUT", "/v1/log", "", b"1000").unwrap();
     assert_eq!(state(), Some(LogState::Behind(1000)));
 
-    member.show(&view(4, true));
+    member.send_view(&view(4, true));
     member.wait("no spool", || state().is_none());
     assert!(!member.path("data/spool").exists());
 }
@@ -197,10 +195,10 @@ fn archived_member(is_leader: bool, age: u64) -> (TestMember, Client) {
     let (mut member, mover) = member();
     let role = json!({"output": {"role": if is_leader { "leader" } else { "follower" }, "writable": is_leader}});
     member.behave("role", &format!("result '{role}'; exit 0"));
-    member.start_founded();
-    let mut wanted = view(3, true);
-    wanted.log_archive = true;
-    member.show(&wanted);
+    member.bootstrap();
+    let mut desired = view(3, true);
+    desired.log_archive = true;
+    member.send_view(&desired);
     member.operate(&operation("restart", Act::Restart));
     member.wait("a role", || member.status().role.is_some());
     let until = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
@@ -214,7 +212,7 @@ fn archived_member(is_leader: bool, age: u64) -> (TestMember, Client) {
 fn a_terminated_leader_serves_its_spool_until_the_archiver_has_the_tail() {
     let (mut member, mover) = archived_member(true, 0);
     std::fs::write(member.path("data/spool/0001"), "last").unwrap();
-    kill(member.keeper(), Signal::SIGTERM).unwrap();
+    kill(member.supervisor(), Signal::SIGTERM).unwrap();
     let tail = mover.get("/v1/log-tail").unwrap().json();
     assert!(tail["completeUntil"].is_i64(), "{tail} {}", member.log());
     assert_eq!(mover.get("/v1/log/0001").unwrap().body, "last");
@@ -234,7 +232,7 @@ fn a_follower_does_not_wait_for_the_archiver() {
 fn an_incomplete_spool_is_offered_to_a_late_archiver_but_not_reported_as_complete() {
     let (member, mover) = archived_member(true, 3600);
     std::fs::write(member.path("run/db/spool-incomplete"), "").unwrap();
-    kill(member.keeper(), Signal::SIGTERM).unwrap();
+    kill(member.supervisor(), Signal::SIGTERM).unwrap();
     let tail = mover.get("/v1/log-tail").unwrap().json();
     assert!(
         tail.is_object() && tail["completeUntil"].is_null(),

@@ -21,8 +21,8 @@ fn copy(relocatable: bool) -> TestMember {
         "ports:",
         &format!("membership: {{relocatable: {relocatable}}}\nports:"),
     );
-    member.start_founded();
-    member.show(&view_of("shop", 10));
+    member.bootstrap();
+    member.send_view(&view_of("shop", 10));
     member.kill();
     member.namespace = "staging";
     member.start();
@@ -35,14 +35,14 @@ fn a_copy_starts_only_with_a_view_of_its_own_namespace() {
     member.wait_blocked("WaitingForView");
     assert_eq!(member.put_view(&view_of("shop", 11)).status, 403);
     assert_eq!(member.status().engine.starts, 0);
-    member.show(&view_of("staging", 1));
+    member.send_view(&view_of("staging", 1));
     member.wait_phase(EnginePhase::Running);
 }
 
 #[test]
 fn a_copy_of_an_engine_that_stores_peer_addresses_never_starts() {
     let mut member = copy(false);
-    member.show(&view_of("staging", 11));
+    member.send_view(&view_of("staging", 11));
     member.kill();
     member.start();
     member.wait_blocked("ForeignVolume");
@@ -79,7 +79,7 @@ fn a_copy_in_another_kubernetes_cluster_does_not_use_the_stored_addresses() {
     let mut member = TestMember::usual();
     let kubernetes_ca = member.path("backlot/identity/kubernetes-ca.crt");
     std::fs::write(&kubernetes_ca, "east").unwrap();
-    member.start_founded();
+    member.bootstrap();
     std::fs::remove_file(&kubernetes_ca).unwrap();
     for _ in 0..3 {
         member.kill();
@@ -88,7 +88,7 @@ fn a_copy_in_another_kubernetes_cluster_does_not_use_the_stored_addresses() {
         assert_eq!(member.status().engine.starts, 0);
         std::fs::write(&kubernetes_ca, "west").unwrap();
     }
-    member.show(&view_of("shop", 1));
+    member.send_view(&view_of("shop", 1));
     member.wait_phase(EnginePhase::Running);
 
     // The new view is valid here, so a restart needs no operator.

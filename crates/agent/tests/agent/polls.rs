@@ -1,4 +1,4 @@
-//! What polls of `health` say, and what they do not.
+//! Tests for health polls.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::support::{TestMember, operation, view};
 #[test]
 fn garbage_from_health_is_unknown_not_down() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "health",
         "printf '{\"output\":{\"process\":\"dancing\"}}' >$DB_RESULT; exit 0",
@@ -24,26 +24,26 @@ fn garbage_from_health_is_unknown_not_down() {
 }
 
 #[test]
-fn one_poll_without_an_answer_is_asked_again_and_changes_nothing() {
+fn a_single_failed_poll_is_retried_and_keeps_the_status() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.wait("well", || member.status().health.is_some());
     member.behave(
         "health",
         "[ -e $DB_ROOT/missed ] || { : >$DB_ROOT/missed; exit 31; }",
     );
     let log = |text: &str| member.log().contains(text);
-    member.wait("asked again", || {
-        assert!(member.status().health.is_some(), "forgotten at once");
-        log("polls are answered again")
+    member.wait("the poll is retried", || {
+        assert!(member.status().health.is_some(), "health was discarded");
+        log("polls succeed again")
     });
-    assert!(log("a poll is not answered"));
+    assert!(log("a poll failed"));
 }
 
 #[test]
-fn an_engine_that_says_hung_three_times_is_restarted() {
+fn an_engine_reported_as_hung_three_times_is_restarted() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "health",
         "result '{\"output\":{\"process\":\"hung\",\"ready\":false}}'; exit 0",
@@ -62,7 +62,7 @@ fn an_engine_that_is_not_up_in_time_is_restarted() {
     member.edit_manifest("maxSeconds: 20", "maxSeconds: 1");
     member.behave("engine", "sleep 600");
     member.start();
-    member.show(&view(1, false));
+    member.send_view(&view(1, false));
     member.post(&operation("found", Act::Verb(Verb::Found)));
     member.wait("a second start", || member.status().engine.starts >= 2);
     assert!(member.log().contains("not up within startup.maxSeconds"));
@@ -71,7 +71,7 @@ fn an_engine_that_is_not_up_in_time_is_restarted() {
 #[test]
 fn warnings_are_reported_until_the_verb_succeeds_without_them() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     member.behave(
         "health",
         r#"result '{"output": {"process": "up", "ready": true}, "warnings": ["slot a is invalid"],

@@ -1,4 +1,4 @@
-//! Who may do what, and that secrets stay where they belong.
+//! Tests for authentication, authorization and the confidentiality of secrets.
 
 use backlot_standard::layout::names;
 use backlot_standard::operation::Act;
@@ -6,16 +6,16 @@ use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
 
-use crate::client::{Authority, Client};
+use crate::client::{Client, TestCa};
 use crate::support::{MEMBER, SECRET, TestMember, UID, agent_binary, operation, view};
 
 #[test]
 fn a_client_without_certificate_gets_only_the_probes() {
     let mut member = TestMember::usual();
     member.start();
-    let nobody = Client::new(&member.authority, None, member.port);
-    assert_eq!(nobody.get("/livez").unwrap().status, 200);
-    let ready = nobody.get("/readyz").unwrap();
+    let anonymous = Client::new(&member.ca, None, member.port);
+    assert_eq!(anonymous.get("/livez").unwrap().status, 200);
+    let ready = anonymous.get("/readyz").unwrap();
     assert_eq!((ready.status, ready.body.lines().count()), (503, 1));
     let denied = [
         ("GET", "/v1/status"),
@@ -31,7 +31,7 @@ fn a_client_without_certificate_gets_only_the_probes() {
     ];
     for (method, path) in denied {
         assert_eq!(
-            nobody.request(method, path, "", b"{}").unwrap().status,
+            anonymous.request(method, path, "", b"{}").unwrap().status,
             403,
             "{method} {path}"
         );
@@ -39,24 +39,17 @@ fn a_client_without_certificate_gets_only_the_probes() {
 }
 
 #[test]
-fn certificates_count_by_authority_and_name_not_by_date() {
+fn certificates_are_checked_by_ca_and_name_but_not_by_date() {
     let mut member = TestMember::usual();
     member.start();
-    let stranger = Authority::new();
-    let client = |authority: &Authority, name: &str, expired: bool| {
-        Client::new(
-            &member.authority,
-            Some(authority.issue(name, expired)),
-            member.port,
-        )
+    let other_ca = TestCa::new();
+    let client = |ca: &TestCa, name: &str, expired: bool| {
+        Client::new(&member.ca, Some(ca.issue(name, expired)), member.port)
     };
-    let forged = client(&stranger, &names::operator(UID), false);
+    let forged = client(&other_ca, &names::operator(UID), false);
     assert!(forged.get("/livez").is_err());
     let status = |name: &str, expired: bool, path: &str| {
-        client(&member.authority, name, expired)
-            .get(path)
-            .unwrap()
-            .status
+        client(&member.ca, name, expired).get(path).unwrap().status
     };
     assert_eq!(status(&names::operator(UID), true, "/v1/status"), 200);
     assert_eq!(status(&names::operator("other"), false, "/v1/status"), 403);
@@ -68,7 +61,7 @@ fn certificates_count_by_authority_and_name_not_by_date() {
         status(&names::member("orders-1", "other"), false, "/v1/view"),
         403
     );
-    member.show(&view(1, false));
+    member.send_view(&view(1, false));
     assert_eq!(
         status(&names::member("orders-1", UID), true, "/v1/view"),
         200
@@ -76,19 +69,15 @@ fn certificates_count_by_authority_and_name_not_by_date() {
 }
 
 #[test]
-fn a_member_may_pass_a_view_on() {
+fn a_member_may_forward_a_view() {
     let mut member = TestMember::usual();
     member.start();
     let peer = Client::new(
-        &member.authority,
-        Some(
-            member
-                .authority
-                .issue(&names::member("orders-1", UID), false),
-        ),
+        &member.ca,
+        Some(member.ca.issue(&names::member("orders-1", UID), false)),
         member.port,
     );
-    let body = serde_json::to_vec(&member.authority.sign(&view(4, false))).unwrap();
+    let body = serde_json::to_vec(&member.ca.sign(&view(4, false))).unwrap();
     assert_eq!(
         peer.request("PUT", "/v1/view", "", &body).unwrap().status,
         200
@@ -100,7 +89,7 @@ fn a_member_may_pass_a_view_on() {
 #[test]
 fn old_operators_and_foreign_views_are_refused() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     let put = |generation, epoch, uid: &str| {
         let mut view = view(generation, true);
         view.operator_epoch = epoch;
@@ -110,7 +99,7 @@ fn old_operators_and_foreign_views_are_refused() {
     assert_eq!(put(1, 5, UID), 409);
     assert_eq!(put(3, 4, UID), 409);
     assert_eq!(put(3, 5, "other"), 403);
-    let forged = serde_json::to_vec(&Authority::new().sign(&view(9, true))).unwrap();
+    let forged = serde_json::to_vec(&TestCa::new().sign(&view(9, true))).unwrap();
     assert_eq!(
         member
             .operator
@@ -139,7 +128,7 @@ fn old_operators_and_foreign_views_are_refused() {
     assert_eq!(post(5, 2, "a b"), 400);
     assert_eq!(post(5, 2, &"x".repeat(201)), 400);
     assert!(member.calls("join").is_empty());
-    // Who is refused for its epoch is told which one it must exceed.
+    // The rejection of a stale epoch contains the epoch to exceed.
     let mut old = view(3, true);
     old.operator_epoch = 4;
     assert_eq!(member.put_view(&old).json()["seenEpoch"], 5);
@@ -147,7 +136,7 @@ fn old_operators_and_foreign_views_are_refused() {
     request.operator_epoch = 4;
     assert_eq!(member.post(&request).json()["seenEpoch"], 5);
     assert_eq!(member.status().seen_epoch, 5);
-    // An operator of epoch 6 has spoken: from now on 5 is old, for views too.
+    // After a request with epoch 6, epoch 5 is stale for both operations and views.
     assert!([200, 202].contains(&post(6, 2, "a")));
     assert_eq!(post(5, 2, "b"), 409);
     assert_eq!(put(3, 5, UID), 409);
@@ -155,28 +144,28 @@ fn old_operators_and_foreign_views_are_refused() {
 }
 
 #[test]
-fn a_renewed_identity_is_taken_up_without_a_restart() {
+fn a_renewed_identity_is_loaded_without_a_restart() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     let engine = member.engine();
-    let renewed = Authority::new();
+    let renewed = TestCa::new();
     let (certificate, key) = renewed.issue(&names::member(MEMBER, UID), false);
-    let both = format!("{}{}", member.authority.pem(), renewed.pem());
+    let both = format!("{}{}", member.ca.pem(), renewed.pem());
     for (name, content) in [
         ("ca.crt", both),
         ("tls.crt", certificate),
         ("tls.key", key.serialize_pem()),
     ] {
-        // As the kubelet does it: another file under the same name.
+        // Like the kubelet, replace the file instead of overwriting it.
         let path = member.path("backlot/identity").join(name);
         std::fs::write(path.with_extension("new"), content).unwrap();
         std::fs::rename(path.with_extension("new"), path).unwrap();
     }
-    // The new server certificate, and operators of both authorities.
-    for authority in [&*member.authority, &renewed] {
+    // The agent serves the new certificate and accepts operator certificates from both CAs.
+    for ca in [&*member.ca, &renewed] {
         let operator = Client::new(
             &renewed,
-            Some(authority.issue(&names::operator(UID), false)),
+            Some(ca.issue(&names::operator(UID), false)),
             member.port,
         );
         assert_eq!(operator.get("/v1/status").unwrap().status, 200);
@@ -196,8 +185,8 @@ fn a_renewed_identity_is_taken_up_without_a_restart() {
     );
     assert_eq!(member.engine(), engine);
 
-    // A connection that is open ends with the authority of its certificate.
-    let old = member.authority.issue(&names::operator(UID), false);
+    // An open connection is closed when the CA of its certificate is removed.
+    let old = member.ca.issue(&names::operator(UID), false);
     let mut kept = Client::new(&renewed, Some(old), member.port)
         .open()
         .unwrap();
@@ -214,10 +203,10 @@ fn a_renewed_identity_is_taken_up_without_a_restart() {
     assert!(!is_answered());
 }
 
-/// Connections from many addresses that say nothing.
-fn silent(port: u16) -> Vec<std::net::TcpStream> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().build().unwrap();
+/// Opens idle connections from many addresses.
+fn idle_connections(port: u16) -> Vec<std::net::TcpStream> {
+    let mut executor = tokio::runtime::Builder::new_current_thread();
+    let executor = executor.enable_all().build().unwrap();
     let from = (2..=30).flat_map(|host| [[127, 0, 0, host]; 20]);
     let connect = |from: [u8; 4]| async move {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -225,14 +214,14 @@ fn silent(port: u16) -> Vec<std::net::TcpStream> {
         let stream = socket.connect(([127, 0, 0, 1], port).into()).await;
         stream.unwrap().into_std().unwrap()
     };
-    from.map(|from| runtime.block_on(connect(from))).collect()
+    from.map(|from| executor.block_on(connect(from))).collect()
 }
 
 #[test]
-fn silent_connections_keep_neither_probes_nor_proven_peers_out() {
+fn idle_connections_block_neither_probes_nor_authenticated_clients() {
     let mut member = TestMember::usual();
     member.silence_ms = 20_000;
-    member.start_founded();
+    member.bootstrap();
     let probe = || {
         let root = member.path("");
         let mut command = std::process::Command::new(agent_binary());
@@ -242,28 +231,28 @@ fn silent_connections_keep_neither_probes_nor_proven_peers_out() {
     member.wait("ready", || {
         member.operator.get("/readyz").unwrap().status == 200
     });
-    let mut open = silent(member.port);
-    let nobody = Client::new(&member.authority, None, member.port);
+    let mut open = idle_connections(member.port);
+    let anonymous = Client::new(&member.ca, None, member.port);
     for _ in 0..3 {
         assert_eq!(member.operator.get("/v1/status").unwrap().status, 200);
-        assert_eq!(nobody.get("/readyz").unwrap().status, 200);
+        assert_eq!(anonymous.get("/readyz").unwrap().status, 200);
         assert!(probe());
-        open.extend(silent(member.port));
+        open.extend(idle_connections(member.port));
     }
-    // Only a pilot that does not answer is dead.
-    let pilot = member.pilot();
-    nix::sys::signal::kill(pilot, nix::sys::signal::Signal::SIGSTOP).unwrap();
+    // The liveness probe fails only while the runtime is unresponsive.
+    let runtime = member.runtime();
+    nix::sys::signal::kill(runtime, nix::sys::signal::Signal::SIGSTOP).unwrap();
     assert!(!probe());
-    nix::sys::signal::kill(pilot, nix::sys::signal::Signal::SIGCONT).unwrap();
+    nix::sys::signal::kill(runtime, nix::sys::signal::Signal::SIGCONT).unwrap();
     assert!(probe());
 }
 
 #[test]
-fn a_forged_view_on_the_volume_is_not_believed() {
+fn a_forged_view_on_the_volume_is_ignored() {
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     assert_eq!(member.terminate(), Some(0));
-    let forged = Authority::new().sign(&view(u64::MAX, true));
+    let forged = TestCa::new().sign(&view(u64::MAX, true));
     let stored = member.path("data/.backlot/view.json");
     std::fs::write(stored, serde_json::to_vec(&forged).unwrap()).unwrap();
     let mut asked = operation("planted", Act::Restart);
@@ -274,8 +263,8 @@ fn a_forged_view_on_the_volume_is_not_believed() {
     std::fs::write(journal, format!("{line}\n")).unwrap();
     member.start();
     member.wait_blocked("WaitingForView");
-    // And the true one is not too old.
-    member.show(&view(2, true));
+    // The forged generation and epoch do not make the genuine view stale.
+    member.send_view(&view(2, true));
     member.wait_phase(EnginePhase::Running);
 }
 
@@ -287,7 +276,7 @@ fn secrets_are_in_no_environment_argument_log_or_answer() {
                 cmp -s $DB_SECRETS/admin/current $DB_ROOT/backlot/credentials/admin/current || exit 30";
     member.behave("join", dump);
     member.behave("found", dump);
-    member.start_founded();
+    member.bootstrap();
     assert_eq!(
         member.operate(&operation("join", Act::Verb(Verb::Join)))["state"],
         "done"
@@ -333,10 +322,10 @@ fn secrets_are_in_no_environment_argument_log_or_answer() {
 }
 
 #[test]
-fn the_watch_tells_changes_and_not_what_is_known() {
+fn the_watch_sends_only_changes() {
     use std::io::{BufRead, BufReader, Write};
     let mut member = TestMember::usual();
-    member.start_founded();
+    member.bootstrap();
     let mut lines = {
         let mut stream = member.operator.open().unwrap();
         write!(stream, "GET /v1/watch HTTP/1.1\r\nhost: m\r\n\r\n").unwrap();
@@ -347,11 +336,11 @@ fn the_watch_tells_changes_and_not_what_is_known() {
     };
     let first: serde_json::Value = serde_json::from_str(&lines.next().unwrap()).unwrap();
     assert_eq!(first["viewGeneration"], 2);
-    member.show(&view(3, true));
+    member.send_view(&view(3, true));
     let second: serde_json::Value = serde_json::from_str(&lines.next().unwrap()).unwrap();
     assert!(second["revision"].as_u64() > first["revision"].as_u64());
     assert_eq!(second["viewGeneration"], 3);
-    // Positions move with every poll; alone they are no news.
+    // The position changes on every poll, which alone must not produce an update.
     std::thread::sleep(std::time::Duration::from_millis(2500));
     let known = member.status();
     let mut stream = member.operator.open().unwrap();
@@ -383,13 +372,13 @@ fn the_inspection_serves_the_manifest_to_the_operator_only() {
         .stderr(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    let nobody = Client::new(&member.authority, None, member.port);
-    member.wait("it answers", || {
-        nobody
+    let anonymous = Client::new(&member.ca, None, member.port);
+    member.wait("the API responds", || {
+        anonymous
             .get("/readyz")
             .is_ok_and(|answer| answer.status == 200)
     });
-    assert_eq!(nobody.get("/v1/manifest").unwrap().status, 403);
+    assert_eq!(anonymous.get("/v1/manifest").unwrap().status, 403);
     let answer = member.operator.get("/v1/manifest").unwrap().json();
     assert_eq!(answer["manifest"]["engine"], "fixture");
     assert_eq!(

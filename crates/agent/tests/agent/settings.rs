@@ -1,4 +1,5 @@
-//! Settings that only the engine can judge: a wrong one costs a restart, never a member.
+//! Tests for settings that only the engine can validate. An invalid value may cause a restart, but
+//! never takes a member down permanently.
 
 use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::operation::Act;
@@ -6,11 +7,11 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
-use crate::life::with_config;
+use crate::lifecycle::with_config;
 use crate::support::{SECRET, TestMember, operation, view};
 
-/// The engine ends when its greeting is `bad`, and says more than it should.
-const PICKY: &str = "if [ \"$GREETING\" = bad ]; then
+/// An engine that exits if its greeting is `bad`, and leaks a secret in its output.
+const STRICT_ENGINE: &str = "if [ \"$GREETING\" = bad ]; then
     echo \"no greeting 'bad', nor $(cat $root/backlot/credentials/admin/current)\"; exit 3
 fi\n";
 
@@ -30,18 +31,18 @@ fn assert_refused(status: &MemberStatus, words: &str) {
     assert_eq!(refused.keys, ["greeting"]);
     assert!(refused.message.contains(words), "{}", refused.message);
     assert!(!status.config.applied.contains_key("greeting"));
-    // Nothing waits for a restart, and yet the newest settings are not in force.
+    // No restart is pending, although the latest settings are not in effect.
     assert!(status.config.pending_restart.is_empty());
     assert!(status.config.applied_generation < status.view_generation);
 }
 
 #[test]
-fn a_member_starts_without_the_settings_that_its_engine_refuses_and_tells_its_words() {
+fn a_member_falls_back_from_rejected_settings_and_reports_the_engines_output() {
     let mut member = TestMember::usual();
-    member.behave("engine", PICKY);
-    member.start_founded();
-    member.show(&with_config(3, &[("greeting", "bad")]));
-    member.wait("it waits for a restart", || {
+    member.behave("engine", STRICT_ENGINE);
+    member.bootstrap();
+    member.send_view(&with_config(3, &[("greeting", "bad")]));
+    member.wait("a restart is pending", || {
         member.status().config.pending_restart == ["greeting"]
     });
     let status = restart(&member, "restart-1");
@@ -50,7 +51,7 @@ fn a_member_starts_without_the_settings_that_its_engine_refuses_and_tells_its_wo
     assert_eq!(status.engine.starts, 4);
     assert!(!serde_json::to_string(&status).unwrap().contains(SECRET));
 
-    // Known in the next container, and tried again only when somebody asks for it.
+    // The rejection survives a container restart. Only a restart operation retries the settings.
     assert_eq!(member.terminate(), Some(0));
     member.start();
     member.wait_phase(EnginePhase::Running);
@@ -60,8 +61,8 @@ fn a_member_starts_without_the_settings_that_its_engine_refuses_and_tells_its_wo
     assert_refused(&status, "no greeting 'bad'");
     assert_eq!(status.engine.starts, 4);
 
-    // Others are taken at once.
-    member.show(&with_config(4, &[("greeting", "good")]));
+    // Different settings clear the rejection immediately.
+    member.send_view(&with_config(4, &[("greeting", "good")]));
     member.wait("nothing is refused", || {
         member.status().config.refused.is_none()
     });
@@ -77,9 +78,9 @@ fn verbs_get_every_setting_typed_and_know_their_volume() {
     let keep = format!("cp $DB_REQUEST $DB_ROOT/request-{history}");
     member.behave("prepare", &keep);
     member.behave("render", "cp $DB_SETTINGS $DB_ROOT/typed");
-    member.start_founded();
-    member.show(&with_config(3, &[("cache", "2Mi")]));
-    member.wait("it waits for a restart", || {
+    member.bootstrap();
+    member.send_view(&with_config(3, &[("cache", "2Mi")]));
+    member.wait("a restart is pending", || {
         member.status().config.pending_restart == ["cache"]
     });
     restart(&member, "restart-1");
@@ -100,7 +101,7 @@ fn verbs_get_every_setting_typed_and_know_their_volume() {
 }
 
 #[test]
-fn whoever_refuses_a_setting_keeps_no_member_out() {
+fn a_setting_rejected_by_any_verb_does_not_keep_the_member_down() {
     let verbs = [
         "render",
         "prepare",
@@ -114,13 +115,13 @@ fn whoever_refuses_a_setting_keeps_no_member_out() {
         let refuse = "grep -q '^greeting=bad' $DB_CONFIG && { echo bad greeting >&2; exit 20; }; :";
         member.behave(verb, refuse);
         member.behave("reconfigure", refuse);
-        member.start_founded();
-        member.show(&with_config(3, &[("greeting", "bad")]));
+        member.bootstrap();
+        member.send_view(&with_config(3, &[("greeting", "bad")]));
         member.wait("the error is shown", || {
             member.status().config.error.is_some()
         });
         assert_eq!(member.status().engine.phase, EnginePhase::Running);
-        // It went on; it also comes back.
+        // The engine kept running, and must also start after a container restart.
         assert_eq!(member.terminate(), Some(0));
         member.start();
         member.wait_phase(EnginePhase::Running);
@@ -129,24 +130,24 @@ fn whoever_refuses_a_setting_keeps_no_member_out() {
 }
 
 #[test]
-fn what_a_failed_reconfigure_did_is_undone_with_the_edit() {
+fn reverting_a_setting_undoes_a_failed_reconfigure() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "reconfigure"]);
     member.behave(
         "reconfigure",
         "cp $DB_CONFIG $DB_ROOT/told; grep -q '^greeting=bad' $DB_CONFIG && exit 30; :",
     );
-    member.start_founded();
-    member.show(&with_config(3, &[("greeting", "bad")]));
+    member.bootstrap();
+    member.send_view(&with_config(3, &[("greeting", "bad")]));
     member.wait("the error is shown", || {
         member.status().config.error.is_some()
     });
-    member.show(&view(4, true));
+    member.send_view(&view(4, true));
     member.wait("the error is gone", || {
         let config = member.status().config;
         config.error.is_none() && config.applied_generation == Some(4)
     });
-    let told = std::fs::read_to_string(member.path("told")).unwrap();
-    assert!(!told.contains("bad"), "{told}");
+    let applied = std::fs::read_to_string(member.path("told")).unwrap();
+    assert!(!applied.contains("bad"), "{applied}");
 }
 
 #[test]
@@ -156,12 +157,12 @@ fn a_changed_durability_is_applied_at_once_or_waits_for_a_restart() {
         let verbs = [usual.as_slice(), if live { &["reconfigure"] } else { &[] }].concat();
         let mut member = TestMember::new(&verbs);
         member.behave("reconfigure", "echo $DB_DURABILITY >>$DB_ROOT/told");
-        member.start_founded();
+        member.bootstrap();
         for (generation, level) in [(3, DurabilityLevel::Quorum), (4, DurabilityLevel::Async)] {
             let mut edited = view(generation, true);
             edited.durability = Some(level);
-            member.show(&edited);
-            member.wait("it is taken up", || {
+            member.send_view(&edited);
+            member.wait("the view is applied", || {
                 member.status().config.applied_generation == Some(generation)
             });
             if !live {
@@ -175,30 +176,30 @@ fn a_changed_durability_is_applied_at_once_or_waits_for_a_restart() {
             );
         }
         if live {
-            let told = std::fs::read_to_string(member.path("told")).unwrap();
-            assert!(told.ends_with("Quorum\nAsync\n"), "{told}");
+            let applied = std::fs::read_to_string(member.path("told")).unwrap();
+            assert!(applied.ends_with("Quorum\nAsync\n"), "{applied}");
             assert_eq!(member.status().engine.starts, 1);
         }
     }
 }
 
 #[test]
-fn a_new_database_tells_why_its_engine_does_not_start() {
+fn a_new_database_reports_why_its_engine_does_not_start() {
     let mut member = TestMember::usual();
-    member.behave("engine", PICKY);
+    member.behave("engine", STRICT_ENGINE);
     member.start();
     let mut first = with_config(1, &[("greeting", "bad")]);
     first.groups = view(1, false).groups;
     first.members = view(1, false).members;
-    member.show(&first);
+    member.send_view(&first);
     member.post(&operation("found", Act::Verb(Verb::Found)));
     member.wait_blocked("StartFailed");
     let message = member.status().blocked.unwrap().message;
     assert!(message.contains("exit code 3") && message.contains("no greeting 'bad'"));
-    member.wait("it goes on trying", || member.status().engine.starts >= 3);
+    member.wait("a third start", || member.status().engine.starts >= 3);
     first.generation = 2;
     first.components = view(1, false).components;
-    member.show(&first);
+    member.send_view(&first);
     member.wait("found is done", || {
         member.report("found")["state"] == "done"
     });
@@ -206,13 +207,13 @@ fn a_new_database_tells_why_its_engine_does_not_start() {
 }
 
 #[test]
-fn what_an_engine_said_while_it_served_stays_in_the_log() {
+fn output_of_an_engine_that_was_up_appears_only_in_the_log() {
     let mut member = TestMember::usual();
     member.behave("engine", "trap 'echo select secrets; exit 1' USR1\n");
-    member.start_founded();
+    member.bootstrap();
     let engine = member.engine().unwrap();
     nix::sys::signal::kill(engine, nix::sys::signal::Signal::SIGUSR1).unwrap();
-    member.wait("its end is reported", || {
+    member.wait("the exit is reported", || {
         let exit = member.status().engine.last_exit;
         exit.is_some_and(|exit| exit.code == Some(1) && exit.output_tail.is_empty())
     });

@@ -1,5 +1,4 @@
-//! A member without a container: the agent's real processes below a directory of their own, and an
-//! operator to talk to it.
+//! Test fixture: real agent processes in a temporary directory, and an operator client.
 
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
@@ -18,56 +17,46 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::client::{Answer, Authority, Client};
+use crate::client::{Client, Response, TestCa};
 
 pub const UID: &str = "uid-1";
 pub const MEMBER: &str = "orders-0";
 pub const HOST: &str = "127.0.0.1";
-/// The usual verbs.
+/// The default verbs.
 const USUAL: &[&str] = &["render", "prepare", "found", "health", "role", "join"];
 pub const SECRET: &str = "canary-7d1f0c9a";
 
-/// A member: directory, keys, and the keeper's process while it runs.
+/// A member: directory, keys, and the supervisor's process while it runs.
 pub struct TestMember {
     directory: tempfile::TempDir,
     pub name: String,
     pub host: String,
     pub namespace: &'static str,
-    pub authority: Arc<Authority>,
+    pub ca: Arc<TestCa>,
     pub operator: Client,
     pub port: u16,
     pub silence_ms: u64,
-    /// Another pilot than the agent's own.
-    pub pilot_binary: Option<PathBuf>,
-    keeper: Option<Child>,
+    /// An executable that replaces the agent's runtime.
+    pub runtime_binary: Option<PathBuf>,
+    supervisor: Option<Child>,
 }
 
 impl TestMember {
     /// A member of the fixture image with the given verbs, not started.
     pub fn new(verbs: &[&str]) -> Self {
-        Self::of(
-            Arc::new(Authority::new()),
-            verbs,
-            MEMBER,
-            (HOST, free_port()),
-        )
+        Self::of(Arc::new(TestCa::new()), verbs, MEMBER, (HOST, free_port()))
     }
 
     /// Another container of the same member, with the same volume, not started.
     pub fn twin(&self) -> Self {
-        let twin = Self::of(self.authority.clone(), USUAL, MEMBER, (HOST, free_port()));
+        let twin = Self::of(self.ca.clone(), USUAL, MEMBER, (HOST, free_port()));
         std::fs::remove_dir_all(twin.path("data")).unwrap();
         std::os::unix::fs::symlink(self.path("data"), twin.path("data")).unwrap();
         twin
     }
 
     /// A member with this name and address, not started.
-    pub fn of(
-        authority: Arc<Authority>,
-        verbs: &[&str],
-        name: &str,
-        (host, port): (&str, u16),
-    ) -> Self {
+    pub fn of(ca: Arc<TestCa>, verbs: &[&str], name: &str, (host, port): (&str, u16)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
         for path in [
@@ -95,30 +84,26 @@ impl TestMember {
             std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
         }
         std::fs::write(root.join("backlot/credentials/admin/current"), SECRET).unwrap();
-        let (certificate, key) = authority.issue(&names::member(name, UID), false);
-        std::fs::write(root.join("backlot/identity/ca.crt"), authority.pem()).unwrap();
+        let (certificate, key) = ca.issue(&names::member(name, UID), false);
+        std::fs::write(root.join("backlot/identity/ca.crt"), ca.pem()).unwrap();
         std::fs::write(root.join("backlot/identity/tls.crt"), certificate).unwrap();
         std::fs::write(root.join("backlot/identity/tls.key"), key.serialize_pem()).unwrap();
-        let operator = Client::new(
-            &authority,
-            Some(authority.issue(&names::operator(UID), false)),
-            port,
-        );
+        let operator = Client::new(&ca, Some(ca.issue(&names::operator(UID), false)), port);
         Self {
             directory,
             name: name.to_owned(),
             host: host.to_owned(),
             namespace: "shop",
-            authority,
+            ca,
             operator: operator.towards(name, host),
             port,
             silence_ms: 3000,
-            pilot_binary: None,
-            keeper: None,
+            runtime_binary: None,
+            supervisor: None,
         }
     }
 
-    /// The usual verbs.
+    /// A member with the default verbs, not started.
     pub fn usual() -> Self {
         Self::new(USUAL)
     }
@@ -127,7 +112,7 @@ impl TestMember {
         self.directory.path().join(path)
     }
 
-    /// Makes a verb, or the engine, do something else first.
+    /// Installs a script that a verb or the engine runs before its default behavior.
     pub fn behave(&self, verb: &str, script: &str) {
         std::fs::write(self.path("behave").join(verb), script).unwrap();
     }
@@ -139,9 +124,9 @@ impl TestMember {
         std::fs::write(path, text.replace(from, to)).unwrap();
     }
 
-    /// Starts the keeper and waits until the pilot answers.
+    /// Starts the supervisor and waits until the runtime answers.
     pub fn start(&mut self) {
-        self.start_keeper();
+        self.start_supervisor();
         self.wait("the API answers", || {
             self.operator
                 .get("/livez")
@@ -149,20 +134,19 @@ impl TestMember {
         });
     }
 
-    pub fn start_keeper(&mut self) {
+    pub fn start_supervisor(&mut self) {
         let log = std::fs::File::options()
             .create(true)
             .append(true)
             .open(self.path("log"))
             .unwrap();
-        // Like a runtime that was started in the background: its children ignore SIGINT until they
-        // say otherwise.
-        let command = self.keeper_command(&["sh", "-c", "trap '' INT; exec \"$@\"", "sh"]);
+        // Ignore SIGINT, like a container runtime that was started in the background.
+        let command = self.supervisor_command(&["sh", "-c", "trap '' INT; exec \"$@\"", "sh"]);
         self.spawn(command, log.into());
     }
 
-    /// The keeper's command, with `wrapper` before it.
-    pub fn keeper_command(&self, wrapper: &[&str]) -> Command {
+    /// The supervisor's command, with `wrapper` before it.
+    pub fn supervisor_command(&self, wrapper: &[&str]) -> Command {
         let agent = agent_binary();
         let mut words: Vec<&str> = wrapper.to_vec();
         words.push(&agent);
@@ -173,9 +157,9 @@ impl TestMember {
             .args(["--listen", &format!("{}:{}", self.host, self.port)])
             .args(["--silence-ms", &self.silence_ms.to_string()])
             .args(
-                self.pilot_binary
+                self.runtime_binary
                     .iter()
-                    .flat_map(|pilot| [Path::new("--pilot"), pilot]),
+                    .flat_map(|runtime| [Path::new("--pilot"), runtime]),
             )
             .env("BACKLOT_MEMBER", &self.name)
             .env("BACKLOT_CLUSTER_UID", UID)
@@ -185,64 +169,64 @@ impl TestMember {
     }
 
     pub fn spawn(&mut self, mut command: Command, log: Stdio) {
-        assert!(self.keeper.is_none());
-        self.keeper = Some(command.stderr(log).spawn().unwrap());
+        assert!(self.supervisor.is_none());
+        self.supervisor = Some(command.stderr(log).spawn().unwrap());
     }
 
-    /// The process that was spawned: the keeper, or its wrapper.
-    pub fn keeper(&self) -> Pid {
-        Pid::from_raw(i32::try_from(self.keeper.as_ref().unwrap().id()).unwrap())
+    /// The process that was spawned: the supervisor, or its wrapper.
+    pub fn supervisor(&self) -> Pid {
+        Pid::from_raw(i32::try_from(self.supervisor.as_ref().unwrap().id()).unwrap())
     }
 
-    /// The pilot's process.
-    pub fn pilot(&self) -> Pid {
-        let found = children(self.keeper())
+    /// The runtime's process.
+    pub fn runtime(&self) -> Pid {
+        let found = children(self.supervisor())
             .into_iter()
             .find(|(_, line)| line.contains("\0pilot\0"));
-        found.map_or_else(|| panic!("no pilot\n{}", self.log()), |(pid, _)| pid)
+        found.map_or_else(|| panic!("no runtime\n{}", self.log()), |(pid, _)| pid)
     }
 
     /// The engine's process.
     pub fn engine(&self) -> Option<Pid> {
-        children(self.keeper())
+        children(self.supervisor())
             .into_iter()
             .find(|(_, line)| line.contains("engine.sh") && !line.contains("\0launch\0"))
             .map(|(pid, _)| pid)
     }
 
-    /// The process above the engine.
+    /// The engine's parent process.
     pub fn launcher(&self) -> Pid {
-        let mut all = children(self.keeper()).into_iter();
+        let mut all = children(self.supervisor()).into_iter();
         let found = all.find(|(_, line)| line.contains("\0launch\0"));
         found.map_or_else(|| panic!("no launcher\n{}", self.log()), |(pid, _)| pid)
     }
 
-    /// Sends SIGTERM to the keeper and returns its exit code.
+    /// Sends SIGTERM to the supervisor and returns its exit code.
     pub fn terminate(&mut self) -> Option<i32> {
-        kill(self.keeper(), Signal::SIGTERM).unwrap();
+        kill(self.supervisor(), Signal::SIGTERM).unwrap();
         self.exit_code()
     }
 
-    /// Waits for the keeper's end.
+    /// Waits for the supervisor to exit.
     pub fn exit_code(&mut self) -> Option<i32> {
-        let mut keeper = self.keeper.take().unwrap();
+        let mut supervisor = self.supervisor.take().unwrap();
         let until = Instant::now() + Duration::from_mins(1);
         while Instant::now() < until {
-            if let Some(status) = keeper.try_wait().unwrap() {
+            if let Some(status) = supervisor.try_wait().unwrap() {
                 return status.code();
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        keeper.kill().unwrap();
-        keeper.wait().unwrap();
-        panic!("the keeper did not end\n{}", self.log());
+        supervisor.kill().unwrap();
+        supervisor.wait().unwrap();
+        panic!("the supervisor did not exit\n{}", self.log());
     }
 
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    /// Calls of a verb so far: operation id, attempt, reason, founding.
+    /// Recorded calls of a verb: name, operation id, attempt, reason and bootstrap flag.
     pub fn calls(&self, verb: &str) -> Vec<Vec<String>> {
         let text = std::fs::read_to_string(self.path("calls")).unwrap_or_default();
         let lines = text
@@ -252,7 +236,7 @@ impl TestMember {
     }
 
     pub fn status(&self) -> MemberStatus {
-        // A pilot that ends, as when a lease is over, takes its connections along.
+        // Retry, because connections drop when the runtime is killed, as at lease expiry.
         let mut answers = (0..50).filter_map(|_| {
             let answer = self.operator.get("/v1/status");
             answer
@@ -264,17 +248,17 @@ impl TestMember {
         serde_json::from_str(&answer.body).unwrap()
     }
 
-    pub fn put_view(&self, view: &ClusterView) -> Answer {
-        let body = serde_json::to_vec(&self.authority.sign(view)).unwrap();
+    pub fn put_view(&self, view: &ClusterView) -> Response {
+        let body = serde_json::to_vec(&self.ca.sign(view)).unwrap();
         self.operator.request("PUT", "/v1/view", "", &body).unwrap()
     }
 
-    pub fn show(&self, view: &ClusterView) {
+    pub fn send_view(&self, view: &ClusterView) {
         let answer = self.put_view(view);
         assert_eq!(answer.status, 200, "{}", answer.body);
     }
 
-    pub fn post(&self, request: &OperationRequest) -> Answer {
+    pub fn post(&self, request: &OperationRequest) -> Response {
         self.operator
             .request(
                 "POST",
@@ -285,7 +269,7 @@ impl TestMember {
             .unwrap()
     }
 
-    /// Asks for an operation and waits for its end.
+    /// Requests an operation and waits for it to finish.
     pub fn operate(&self, request: &OperationRequest) -> Value {
         let answer = self.post(request);
         assert!(
@@ -301,7 +285,7 @@ impl TestMember {
         self.report(&request.id)
     }
 
-    /// Asks for an operation that ends with the first answer.
+    /// Requests an operation that finishes synchronously.
     pub fn operate_once(&self, request: &OperationRequest) -> Value {
         let answer = self.post(request);
         assert_eq!(answer.status, 200, "{}", answer.body);
@@ -340,7 +324,7 @@ impl TestMember {
             };
             assert!(
                 Instant::now() < until,
-                "never: {what}\n{}\n{}",
+                "timed out waiting for: {what}\n{}\n{}",
                 status(),
                 self.log()
             );
@@ -348,13 +332,13 @@ impl TestMember {
         }
     }
 
-    /// Starts the member and founds its group.
-    pub fn start_founded(&mut self) {
+    /// Starts the member and bootstraps its group.
+    pub fn bootstrap(&mut self) {
         self.start();
-        self.show(&view(1, false));
+        self.send_view(&view(1, false));
         let report = self.operate(&operation("found", Act::Verb(Verb::Found)));
         assert_eq!(report["state"], "done", "{report}\n{}", self.log());
-        self.show(&view(2, true));
+        self.send_view(&view(2, true));
         self.wait_phase(EnginePhase::Running);
     }
 }
@@ -368,13 +352,13 @@ impl Drop for TestMember {
 impl TestMember {
     /// Kills every process of the member at once.
     pub fn kill(&mut self) {
-        if let Some(mut keeper) = self.keeper.take() {
+        if let Some(mut supervisor) = self.supervisor.take() {
             let tree = backlot_agent::process::descendants(
-                Pid::from_raw(i32::try_from(keeper.id()).unwrap()),
+                Pid::from_raw(i32::try_from(supervisor.id()).unwrap()),
                 &[],
             );
-            let _ = keeper.kill();
-            let _ = keeper.wait();
+            let _ = supervisor.kill();
+            let _ = supervisor.wait();
             for pid in tree {
                 let _ = kill(pid, Signal::SIGKILL);
             }
@@ -432,7 +416,7 @@ pub fn member(ordinal: u32, state: MemberState) -> Member {
     }
 }
 
-/// A view with this member as founder and only member.
+/// A view whose only member is this member, as the bootstrap member.
 pub fn view(generation: u64, founded: bool) -> ClusterView {
     let state = if founded {
         MemberState::Joined

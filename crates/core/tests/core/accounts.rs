@@ -232,12 +232,12 @@ fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
         (
             "app",
             json!({}),
-            "spec.username: `app` is one of the type's own",
+            "spec.username: `app` is reserved by this database type",
         ),
         (
             "shop-a",
             json!({}),
-            "spec.username: `shop_a` ends like the logins",
+            "spec.username: `shop_a` ends in _a or _b",
         ),
         (
             "thief",
@@ -247,12 +247,12 @@ fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
         (
             "evil",
             json!({"username": "x; drop"}),
-            "spec.username: `x; drop` is not",
+            "spec.username: `x; drop` must be a lowercase letter",
         ),
         (
             "shop",
             grant("topic", "t", "Read"),
-            "spec.grants[0].kind: there is no `topic`; use database",
+            "spec.grants[0].kind: `topic` is not supported; use database",
         ),
         (
             "shop",

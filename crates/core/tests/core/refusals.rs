@@ -216,8 +216,8 @@ fn images_that_cannot_be_used_say_why() {
             "ImageRefused: image acme:1 refused: standard `1.3` needed, this operator speaks 0.12. \
              Upgrade the operator, or use an image for 0.12",
             "ImageRefused: image acme:1 refused: its manifest breaks the standard: ports[0].name: \
-             `Client` must be 1 to 32 lower case letters, digits or dashes, starting with a \
-             letter; binding.port: `client` names no port of this manifest",
+             `Client` must be 1 to 32 lowercase letters, digits or dashes, starting with a \
+             letter; binding.port: `client` is not listed in `ports`",
             "ImageRefused: image acme:1 refused: its manifest is not valid: missing field `engine`",
             "ImageRefused: image acme:1 refused: /db/verbs lacks health, role; every image must \
              have render, health and role",

@@ -1,15 +1,15 @@
-//! An engine that replicates and cannot elect: a log of writes, each with its own number.
+//! A model of an engine that replicates but cannot elect. Its data is a log of numbered writes.
 
 use std::collections::BTreeMap;
 
 use backlot_election::{Acks, Engine, Epoch, MemberId, Order};
 
-/// How many writes a leader keeps for followers at least.
-const KEPT: usize = 20;
+/// Minimum number of writes that a leader retains for followers.
+const RETAINED_WRITES: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// Takes no writes, follows nobody.
+    /// Rejects writes and follows no leader.
     Fenced,
     Follows {
         leader: MemberId,
@@ -23,29 +23,29 @@ pub enum Mode {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Database {
     pub running: bool,
-    /// Counts its processes: a connection ends with one.
+    /// Incremented at each process exit. Connections do not outlive a process.
     pub process: u32,
     pub mode: Mode,
     pub log: Vec<u64>,
-    /// The order that it is as; 0: none.
+    /// Number of the applied order, or 0 if there is none.
     pub order: u64,
-    /// Length at which a rebuilt copy is whole.
-    pub whole_at: usize,
+    /// Log length at which a rebuilt copy is complete.
+    pub complete_at: usize,
     pub acks: Acks,
-    /// Where the log begins that new followers can read.
-    pub kept_from: usize,
-    /// How often it dropped what it kept for its followers.
-    pub drops: u32,
-    /// That number when it last read from its leader, who keeps for it what comes next.
+    /// First log index that new followers can read.
+    pub retained_from: usize,
+    /// Number of times that the log retained for followers was trimmed.
+    pub trims: u32,
+    /// The leader's `trims` at the last read. The leader retains the log until its next trim.
     pub attached: Option<u32>,
-    /// Term of the leader of whom this is a copy, once that is whole.
+    /// Term of the leader that this log was copied from. Reported once the copy is complete.
     pub copied_in: Option<Epoch>,
-    /// Term of the leader that does not keep what it lacks.
+    /// Term of a leader that no longer retains the writes that this engine lacks.
     pub too_far_behind: Option<Epoch>,
-    /// Up to where each follower has said that it has the log.
+    /// The log length that each follower has acknowledged.
     confirmed: BTreeMap<MemberId, usize>,
-    /// How many writes from the log's begin are done.
-    done: usize,
+    /// Length of the committed log prefix.
+    committed: usize,
 }
 
 impl Database {
@@ -56,30 +56,32 @@ impl Database {
             mode: Mode::Fenced,
             log: vec![],
             order: 0,
-            whole_at: 0,
+            complete_at: 0,
             acks: Acks::default(),
-            kept_from: 0,
-            drops: 0,
+            retained_from: 0,
+            trims: 0,
             attached: None,
             copied_in: None,
             too_far_behind: None,
             confirmed: BTreeMap::new(),
-            done: 0,
+            committed: 0,
         }
     }
 
     pub fn report(&self) -> Engine {
-        let whole = self.running && self.log.len() >= self.whole_at;
+        let complete = self.running && self.log.len() >= self.complete_at;
         Engine {
-            order: if whole || self.mode == Mode::Fenced {
+            order: if complete || self.mode == Mode::Fenced {
                 self.order
             } else {
                 0
             },
             running: self.running,
-            offset: whole.then_some(self.log.len() as u64),
+            offset: complete.then_some(self.log.len() as u64),
             too_far_behind: self.too_far_behind,
-            copied_in: self.copied_in.filter(|_| self.log.len() >= self.whole_at),
+            copied_in: self
+                .copied_in
+                .filter(|_| self.log.len() >= self.complete_at),
             unfit: false,
         }
     }
@@ -92,8 +94,8 @@ impl Database {
         (self.attached, self.too_far_behind) = (None, None);
     }
 
-    /// Becomes what `order` says. The log of the leader to follow comes along, if it can be reached.
-    pub fn obey(&mut self, number: u64, order: &Order, leader: Option<(&[u64], u32)>) {
+    /// Applies `order`. `leader` is the log and trim count of the leader to follow, if reachable.
+    pub fn apply_order(&mut self, number: u64, order: &Order, leader: Option<(&[u64], u32)>) {
         match order {
             Order::Fence => (self.mode, self.attached) = (Mode::Fenced, None),
             Order::Follow {
@@ -102,14 +104,14 @@ impl Database {
                 rebuild,
             } => {
                 if *rebuild {
-                    let Some((log, drops)) = leader else {
+                    let Some((log, trims)) = leader else {
                         return;
                     };
                     let pairs = self.log.iter().zip(log);
                     let shared = pairs.take_while(|(own, theirs)| own == theirs).count();
                     self.log.truncate(shared);
-                    self.whole_at = log.len();
-                    (self.attached, self.too_far_behind) = (Some(drops), None);
+                    self.complete_at = log.len();
+                    (self.attached, self.too_far_behind) = (Some(trims), None);
                     self.copied_in = Some(*term);
                 }
                 self.mode = Mode::Follows {
@@ -121,8 +123,8 @@ impl Database {
                 if self.mode != (Mode::Leads { term: *term }) {
                     self.mode = Mode::Leads { term: *term };
                     self.confirmed.clear();
-                    self.drop_old();
-                    self.done = self.log.len();
+                    self.trim_log();
+                    self.committed = self.log.len();
                 }
                 self.acks = acks.clone();
             }
@@ -130,13 +132,13 @@ impl Database {
         self.order = number;
     }
 
-    /// Keeps only the newest writes for followers.
-    pub fn drop_old(&mut self) {
-        self.kept_from = self.log.len().saturating_sub(KEPT);
-        self.drops += 1;
+    /// Retains only the newest writes for followers.
+    pub fn trim_log(&mut self) {
+        self.retained_from = self.log.len().saturating_sub(RETAINED_WRITES);
+        self.trims += 1;
     }
 
-    /// Reads what is new in the log that it follows; whether that goes on where its own ends.
+    /// Appends the new entries of the leader's log. Returns false if the logs have diverged.
     pub fn read(&mut self, theirs: &[u64]) -> bool {
         let length = self.log.len();
         let last = length.checked_sub(1).map(|last| self.log[last]);
@@ -153,19 +155,19 @@ impl Database {
         *known = length.max(*known);
     }
 
-    /// The writes of which clients now hear that they are done.
-    pub fn newly_done(&mut self) -> &[u64] {
-        let before = self.done;
+    /// Advances the commit index and returns the newly committed writes.
+    pub fn newly_committed(&mut self) -> &[u64] {
+        let before = self.committed;
         let has = |length: usize| {
             let confirmed =
                 |id: &&MemberId| self.confirmed.get(*id).is_some_and(|has| *has >= length);
             self.acks.from.iter().filter(confirmed).count() >= self.acks.needed
         };
-        let mut done = before;
-        while done < self.log.len() && has(done + 1) {
-            done += 1;
+        let mut committed = before;
+        while committed < self.log.len() && has(committed + 1) {
+            committed += 1;
         }
-        self.done = done;
-        &self.log[before..done]
+        self.committed = committed;
+        &self.log[before..committed]
     }
 }

@@ -1,4 +1,4 @@
-//! A group of members, and everything that can happen to it next.
+//! The state of a modeled group and its transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,17 +11,17 @@ use backlot_election::{
 
 use crate::database::{Database, Mode};
 
-/// How much may happen; the number of states grows very fast.
+/// Limits on the explored state space, which grows very quickly.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Voters in the beginning, and as the operator wants them.
+    /// The initial (`begin`) and desired (`end`) number of voters.
     pub begin: u16,
     pub end: u16,
-    /// How often a member stands for election.
+    /// Maximum number of election timeouts.
     pub elections: u8,
-    /// How often a leader says again what it said.
+    /// Maximum number of periodic heartbeats.
     pub heartbeats: u8,
-    /// How many epochs there are after that of the first leader.
+    /// Maximum number of epochs after the first leader's epoch.
     pub epochs: Epoch,
     pub crashes: u8,
     pub writes: u8,
@@ -36,7 +36,7 @@ struct Member {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Letter {
+pub struct Packet {
     from: MemberId,
     to: usize,
     content: Content,
@@ -45,41 +45,41 @@ pub struct Letter {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Content {
     Message(Message),
-    /// Up to where the sender has the log of the receiver's process.
+    /// Acknowledges the log of the receiver's engine process up to `length`.
     Confirm {
         process: u32,
         length: usize,
     },
 }
 
-/// Whatever is not done may also never happen: that is what lost messages and cut networks are.
+/// A state transition. An enabled action may never run, which models message loss and partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    Deliver(Arc<Letter>),
+    Deliver(Arc<Packet>),
     /// The engine of a deposed leader stops taking writes.
     Stop(usize),
     Replicate(usize),
     Write(usize),
-    /// Time passes for everybody but leaders, until this member stands for election.
-    Stand(usize),
-    /// Time passes for a leader until its next heartbeat.
+    /// Advances the clocks of all non-leaders until this member's election timeout.
+    Campaign(usize),
+    /// Advances a leader's clock to its next heartbeat.
     Heartbeat(usize),
     Crash(usize),
 }
 
-/// By fingerprint: compared and hashed millions of times.
+/// Packets keyed by fingerprint, because the set is compared and hashed millions of times.
 #[derive(Clone, Debug, Default)]
-struct Letters(BTreeMap<u64, Arc<Letter>>);
+struct Packets(BTreeMap<u64, Arc<Packet>>);
 
-impl PartialEq for Letters {
+impl PartialEq for Packets {
     fn eq(&self, other: &Self) -> bool {
         self.0.keys().eq(other.0.keys())
     }
 }
 
-impl Eq for Letters {}
+impl Eq for Packets {}
 
-impl Hash for Letters {
+impl Hash for Packets {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.keys().for_each(|key| key.hash(state));
     }
@@ -88,10 +88,10 @@ impl Hash for Letters {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Group {
     members: Vec<Member>,
-    /// Everything ever sent. It may arrive in any order, again, or never.
-    letters: Letters,
-    /// Confirmed writes, each with the term of its leader.
-    done: BTreeSet<(u64, Epoch)>,
+    /// Every packet ever sent. Packets may be reordered, duplicated or lost.
+    packets: Packets,
+    /// Committed writes, each with the term of its leader.
+    committed: BTreeSet<(u64, Epoch)>,
     first_term: Epoch,
     elections: u8,
     heartbeats: u8,
@@ -100,7 +100,7 @@ pub struct Group {
 }
 
 fn id(ordinal: usize) -> MemberId {
-    let ordinal = u16::try_from(ordinal).expect("few members");
+    let ordinal = u16::try_from(ordinal).expect("the ordinal fits in u16");
     MemberId { ordinal, volume: 1 }
 }
 
@@ -109,7 +109,7 @@ fn voters(count: u16) -> Voters {
 }
 
 impl Group {
-    /// The first member leads and the others follow; then the operator wants `end` voters.
+    /// Returns a stable group of `begin` voters led by member 0, with a view that requests `end`.
     pub fn settled(begin: u16, end: u16) -> Self {
         let count = usize::from(begin.max(end));
         let member = |ordinal| {
@@ -130,37 +130,42 @@ impl Group {
         };
         let mut group = Self {
             members: (0..count).map(member).collect(),
-            letters: Letters::default(),
-            done: BTreeSet::new(),
+            packets: Packets::default(),
+            committed: BTreeSet::new(),
             first_term: 0,
             elections: 0,
             heartbeats: 0,
             crashes: 0,
             writes: 0,
         };
-        group.want(1, begin);
+        group.request_voters(1, begin);
         for _ in 0..200 {
             for member in 0..count {
-                group.act(Action::Replicate(member));
+                group.apply(Action::Replicate(member));
             }
-            for letter in mem::take(&mut group.letters).0.values() {
-                group.act(Action::Deliver(Arc::clone(letter)));
+            for packet in mem::take(&mut group.packets).0.values() {
+                group.apply(Action::Deliver(Arc::clone(packet)));
             }
             let leads = group.members[0].participant.writable_until() > 0;
-            group.act(if leads {
+            group.apply(if leads {
                 Action::Heartbeat(0)
             } else {
-                Action::Stand(0)
+                Action::Campaign(0)
             });
         }
-        group.letters = Letters::default();
-        group.want(2, end);
+        group.packets = Packets::default();
+        group.request_voters(2, end);
         (group.elections, group.heartbeats) = (0, 0);
-        group.first_term = group.members[0].disk.register.as_ref().expect("led").term;
+        group.first_term = group.members[0]
+            .disk
+            .register
+            .as_ref()
+            .expect("member 0 has a register")
+            .term;
         group
     }
 
-    fn want(&mut self, generation: u64, count: u16) {
+    fn request_voters(&mut self, generation: u64, count: u16) {
         let learners = (0..self.members.len()).map(id).collect();
         for member in 0..self.members.len() {
             let (voters, learners) = (voters(count), BTreeSet::clone(&learners));
@@ -179,7 +184,7 @@ impl Group {
     }
 
     pub fn actions(&self, bounds: &Bounds, actions: &mut Vec<Action>) {
-        actions.extend(self.letters.0.values().cloned().map(Action::Deliver));
+        actions.extend(self.packets.0.values().cloned().map(Action::Deliver));
         for (index, member) in self.members.iter().enumerate() {
             if member.participant.order().0 != member.database.order {
                 actions.push(Action::Stop(index));
@@ -199,7 +204,7 @@ impl Group {
             let leads = member.participant.writable_until() > 0;
             let votes = member.participant.wake_at() != Millis::MAX;
             if !leads && votes && self.elections < bounds.elections {
-                actions.push(Action::Stand(index));
+                actions.push(Action::Campaign(index));
             }
             if leads && self.heartbeats < bounds.heartbeats {
                 actions.push(Action::Heartbeat(index));
@@ -210,22 +215,22 @@ impl Group {
         }
     }
 
-    pub fn act(&mut self, action: Action) {
+    pub fn apply(&mut self, action: Action) {
         match action {
-            Action::Deliver(letter) => match &letter.content {
+            Action::Deliver(packet) => match &packet.content {
                 Content::Message(message) => {
-                    let (from, message) = (letter.from, message.clone());
-                    self.step(letter.to, Input::Message { from, message });
+                    let (from, message) = (packet.from, message.clone());
+                    self.step(packet.to, Input::Message { from, message });
                 }
                 Content::Confirm { process, length } => {
-                    let database = &mut self.members[letter.to].database;
+                    let database = &mut self.members[packet.to].database;
                     if database.process == *process {
-                        database.confirm(letter.from, *length);
-                        self.answer_clients(letter.to);
+                        database.confirm(packet.from, *length);
+                        self.commit_writes(packet.to);
                     }
                 }
             },
-            Action::Stop(index) => self.obey(index),
+            Action::Stop(index) => self.apply_order(index),
             Action::Replicate(index) => self.replicate(index),
             Action::Write(index) => {
                 self.writes += 1;
@@ -233,19 +238,19 @@ impl Group {
                     .database
                     .log
                     .push(u64::from(self.writes));
-                self.answer_clients(index);
+                self.commit_writes(index);
                 self.step(index, Input::Tick);
             }
-            Action::Stand(index) => {
+            Action::Campaign(index) => {
                 self.elections += 1;
                 for (other, member) in self.members.iter_mut().enumerate() {
-                    let stands_at = member.participant.wake_at();
-                    if member.participant.writable_until() == 0 && stands_at != Millis::MAX {
-                        // The others would help, and do not stand themselves.
+                    let timeout_at = member.participant.wake_at();
+                    if member.participant.writable_until() == 0 && timeout_at != Millis::MAX {
+                        // The other members' leases expire, but their election timeouts do not.
                         let until = if other == index {
-                            stands_at
+                            timeout_at
                         } else {
-                            stands_at - 1
+                            timeout_at - 1
                         };
                         member.now = member.now.max(until);
                     }
@@ -264,7 +269,7 @@ impl Group {
                 member.database.die();
                 member.database.running = true;
                 member.participant = Participant::start(id(index), member.disk.clone(), 0);
-                // The leases that it may have granted are over.
+                // Skip past any lease that the member granted before the crash.
                 member.now = member.participant.wake_at().saturating_sub(1).min(10_000);
                 self.step(index, Input::Tick);
             }
@@ -286,29 +291,29 @@ impl Group {
         let (number, order) = member.participant.order();
         let stops = *order == Order::Fence && matches!(member.database.mode, Mode::Leads { .. });
         if number != member.database.order && !stops {
-            self.obey(index);
+            self.apply_order(index);
         }
     }
 
     fn send(&mut self, from: usize, to: usize, content: Content) {
         let from = id(from);
-        // What changes nothing at its receiver needs no order of its own.
+        // Deliver pre-votes immediately: they change no voter state, so their order is irrelevant.
         if let Content::Message(
             message @ (Message::PreVote { .. } | Message::PreVoteGranted { .. }),
         ) = content
         {
             return self.step(to, Input::Message { from, message });
         }
-        let letter = Letter { from, to, content };
+        let packet = Packet { from, to, content };
         let mut fingerprint = DefaultHasher::new();
-        letter.hash(&mut fingerprint);
-        self.letters
+        packet.hash(&mut fingerprint);
+        self.packets
             .0
             .entry(fingerprint.finish())
-            .or_insert_with(|| Arc::new(letter));
+            .or_insert_with(|| Arc::new(packet));
     }
 
-    fn obey(&mut self, index: usize) {
+    fn apply_order(&mut self, index: usize) {
         let (number, order) = self.members[index].participant.order();
         let order = order.clone();
         let log = match &order {
@@ -320,10 +325,12 @@ impl Group {
             ),
             _ => None,
         };
-        self.members[index]
-            .database
-            .obey(number, &order, log.as_ref().map(|log| (&log[..], 0)));
-        self.answer_clients(index);
+        self.members[index].database.apply_order(
+            number,
+            &order,
+            log.as_ref().map(|log| (&log[..], 0)),
+        );
+        self.commit_writes(index);
         self.step(index, Input::Tick);
     }
 
@@ -346,11 +353,12 @@ impl Group {
         self.step(index, Input::Tick);
     }
 
-    fn answer_clients(&mut self, index: usize) {
+    fn commit_writes(&mut self, index: usize) {
         let database = &mut self.members[index].database;
         if let Mode::Leads { term } = database.mode {
-            let done = database.newly_done();
-            self.done.extend(done.iter().map(|write| (*write, term)));
+            let committed = database.newly_committed();
+            self.committed
+                .extend(committed.iter().map(|write| (*write, term)));
         }
     }
 
@@ -376,7 +384,7 @@ impl Group {
             .iter()
             .all(|member| match member.database.mode {
                 Mode::Leads { term } => {
-                    let mut earlier = self.done.iter().filter(|(_, of)| *of < term);
+                    let mut earlier = self.committed.iter().filter(|(_, of)| *of < term);
                     earlier.all(|(write, _)| member.database.log.contains(write))
                 }
                 _ => true,
@@ -384,6 +392,8 @@ impl Group {
     }
 
     pub fn is_confirmed_by_a_new_leader(&self) -> bool {
-        self.done.iter().any(|(_, term)| *term > self.first_term)
+        self.committed
+            .iter()
+            .any(|(_, term)| *term > self.first_term)
     }
 }

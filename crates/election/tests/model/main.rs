@@ -1,9 +1,9 @@
-//! Every state that a small group can reach, with the shipped code.
+//! Model-checks the production code by visiting every state that a small group can reach.
 //!
-//! Clocks mean nothing here: any member may think at any time that a lease is over, and a deposed
-//! leader goes on for ever. So these laws hold without any clock: an epoch has one leader, and whoever leads
-//! later has every confirmed write. That leases also keep a second engine from taking writes is for
-//! the simulation, which has time.
+//! The model makes no timing assumptions: a lease may expire on any member at any time, and a
+//! deposed leader may run forever. Two invariants must still hold: an epoch has at most one leader,
+//! and a later leader has every committed write. The simulation, which models time, checks that
+//! leases prevent two writable engines.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -28,7 +28,7 @@ impl Model for Bounds {
 
     fn next_state(&self, group: &Group, action: Self::Action) -> Option<Group> {
         let mut next = group.clone();
-        next.act(action);
+        next.apply(action);
         (next != *group).then_some(next)
     }
 

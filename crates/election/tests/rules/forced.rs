@@ -22,7 +22,7 @@ fn sole_voter(ordinal: u16, state: Stored) -> Member {
         ..Engine::default()
     };
     member.0.step(Input::Engine(engine), 0);
-    member.0.step(wants(voters(3), Durability::Quorum), 0);
+    member.0.step(view_input(voters(3), Durability::Quorum), 0);
     member
 }
 
@@ -56,15 +56,16 @@ fn a_renewal_above_the_recovery_does_not_depose_the_forced_leader() {
     let mut chosen = forced();
     let mut heartbeat = next_heartbeat(&mut leader(3), 2);
     heartbeat.register.epoch = chosen.0.stored().promised.epoch + 1;
-    chosen.hear(0, Message::Heartbeat(heartbeat), 1);
+    chosen.receive(0, Message::Heartbeat(heartbeat), 1);
     assert!(matches!(chosen.0.order().1, Order::Lead { .. }));
 }
 
-/// Delivers a message from member 0 to member 2, and the answers back. Heartbeats of member 2 are lost.
+/// Delivers a message from member 0 to member 2, and the answers back. Heartbeats of member 2 are
+/// lost.
 fn exchange(former: &mut Member, chosen: &mut Member, message: Message, now: Millis) {
-    for (to, answer) in chosen.hear(0, message, now) {
+    for (to, answer) in chosen.receive(0, message, now) {
         if to == id(0) && !matches!(answer, Message::Heartbeat(_)) {
-            former.hear(2, answer, now);
+            former.receive(2, answer, now);
         }
     }
 }
@@ -75,7 +76,7 @@ fn assert_chosen_prevails(mut former: Member, mut chosen: Member) {
     let now = heartbeat.sent;
     exchange(&mut former, &mut chosen, Message::Heartbeat(heartbeat), now);
     assert!(matches!(chosen.0.order().1, Order::Lead { .. }), "deposed");
-    former.hear(2, Message::Heartbeat(next_heartbeat(&mut chosen, 0)), now);
+    former.receive(2, Message::Heartbeat(next_heartbeat(&mut chosen, 0)), now);
     assert_eq!(former.0.writable_until(), 0);
     assert_eq!(former.0.stored().promised.to, Some(id(2)));
 }
@@ -85,16 +86,16 @@ fn reelected(state: Stored) -> Member {
     let mut member = Member::start(0, state.clone());
     let now = member.0.wake_at();
     member.step(Input::Tick, now);
-    member.hear(1, Message::PreVoteGranted { promised: 6 }, now);
+    member.receive(1, Message::PreVoteGranted { promised: 6 }, now);
     let vote = Promise {
         epoch: member.0.stored().promised.epoch,
         position: Some(state.chain.position(10)),
         register: state.register,
         given_up: None,
     };
-    member.hear(1, Message::Promise(vote), now);
-    member.answer(1, now, Replica::InSync);
-    member.step(wants(voters(3), Durability::Quorum), now);
+    member.receive(1, Message::Promise(vote), now);
+    member.ack_from(1, now, Replica::InSync);
+    member.step(view_input(voters(3), Durability::Quorum), now);
     member
 }
 
@@ -146,7 +147,10 @@ fn a_rebuild_is_suspended_while_its_source_is_lost() {
     };
     member.0.step(heartbeat(), 0);
     member.0.step(Input::Tick, 5 * LEASE);
-    assert!(is_rebuilding(&member), "a short silence cancels no copy");
+    assert!(
+        is_rebuilding(&member),
+        "a short outage must not cancel the rebuild"
+    );
     let due = member.0.wake_at();
     assert!(
         due < 60_000,
@@ -175,7 +179,7 @@ fn the_view_deposes_the_old_leader_while_the_forced_one_is_unreachable() {
     former.step(view_with_term(100), now);
     assert!(
         former.0.writable_until() > now,
-        "an election is no recovery"
+        "an ordinary election must not count as a recovery"
     );
     former.step(view_with_term(forced().0.stored().promised.epoch), now);
     assert_eq!(former.0.writable_until(), 0);
@@ -183,14 +187,14 @@ fn the_view_deposes_the_old_leader_while_the_forced_one_is_unreachable() {
 }
 
 #[test]
-fn a_replaced_member_neither_stands_nor_votes_until_it_joins_a_recovery() {
+fn a_replaced_member_neither_campaigns_nor_votes_until_it_joins_a_recovery() {
     let (mut member, mut chosen) = (Member::start(1, stored(voters(3))), forced());
     let term = chosen.0.stored().promised.epoch;
     member.step(view_with_term(term), 0);
     let (now, claim) = (100 * LEASE, Claim::LeaseOver);
     assert_eq!(member.0.step(Input::Tick, now).messages, []);
     assert_eq!(
-        member.hear(0, Message::Prepare { epoch: 6, claim }, now),
+        member.receive(0, Message::Prepare { epoch: 6, claim }, now),
         []
     );
     assert!(member.0.wake_at() > now);
@@ -199,6 +203,6 @@ fn a_replaced_member_neither_stands_nor_votes_until_it_joins_a_recovery() {
     forced_next.step(view_with_term(term), 0);
     assert!(forced_next.0.writable_until() > 0);
 
-    member.hear(2, Message::Heartbeat(next_heartbeat(&mut chosen, 1)), now);
+    member.receive(2, Message::Heartbeat(next_heartbeat(&mut chosen, 1)), now);
     assert!(!member.0.is_history_replaced());
 }

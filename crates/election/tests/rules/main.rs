@@ -1,9 +1,9 @@
-//! Rules whose breach needs a rare coincidence, each in the moment in which it matters.
+//! Targeted tests for protocol rules that matter only in rare interleavings.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod durability;
 mod forced;
-mod promises;
 
 use backlot_election::{
     Acks, Chain, Claim, Durability, Effects, Engine, Heartbeat, HeartbeatAck, Input, MemberId,
@@ -49,7 +49,7 @@ fn stored(voters: Voters) -> Stored {
     }
 }
 
-/// A member with its engine, which does at once what it is told, or hangs and does nothing any more.
+/// A participant whose engine applies orders immediately, or hangs if the flag is set.
 struct Member(Participant, bool);
 
 impl Member {
@@ -76,12 +76,12 @@ impl Member {
         }
     }
 
-    fn hear(&mut self, from: u16, message: Message, now: Millis) -> Vec<(MemberId, Message)> {
+    fn receive(&mut self, from: u16, message: Message, now: Millis) -> Vec<(MemberId, Message)> {
         let from = id(from);
         self.step(Input::Message { from, message }, now)
     }
 
-    fn hear_leader(&mut self, now: Millis) {
+    fn receive_heartbeat(&mut self, now: Millis) {
         let heartbeat = Heartbeat {
             register: self.0.stored().register.clone().unwrap(),
             sent: now,
@@ -89,19 +89,19 @@ impl Member {
             rebuild: false,
             hands_over: false,
         };
-        self.hear(0, Message::Heartbeat(heartbeat), now);
+        self.receive(0, Message::Heartbeat(heartbeat), now);
     }
 
-    /// Whether it would help `candidate`, who knows the value of this version.
-    fn helps(&mut self, candidate: u16, version: (u64, u64), now: Millis) -> bool {
-        let answer = self.hear(candidate, Message::PreVote { version }, now);
+    /// Whether this member grants a pre-vote to a `candidate` whose register has this version.
+    fn grants_pre_vote(&mut self, candidate: u16, version: (u64, u64), now: Millis) -> bool {
+        let answer = self.receive(candidate, Message::PreVote { version }, now);
         let granted = |(_, message): &_| matches!(message, Message::PreVoteGranted { .. });
         answer.iter().any(granted)
     }
 }
 
 /// The operator's next view.
-fn wants(voters: Voters, durability: Durability) -> Input {
+fn view_input(voters: Voters, durability: Durability) -> Input {
     Input::View(View {
         lease: None,
         newest_term: 0,
@@ -112,7 +112,7 @@ fn wants(voters: Voters, durability: Durability) -> Input {
     })
 }
 
-/// What member 1 votes for epoch 6, if its data is whole.
+/// Member 1's vote for epoch 6. It has a position unless `given_up` is set.
 fn vote(voters: Voters, given_up: Option<Position>) -> Message {
     let position = Chain::default().extended(5, 0).position(10);
     Message::Promise(Promise {
@@ -123,7 +123,7 @@ fn vote(voters: Voters, given_up: Option<Position>) -> Message {
     })
 }
 
-/// Member 0 stands again and has the vote of another one, but nobody has accepted it as the leader yet.
+/// Member 0 after it has won a new election, but before any voter has accepted its register.
 fn elected(count: u16) -> Member {
     elected_with(stored(voters(count)), None)
 }
@@ -131,26 +131,26 @@ fn elected(count: u16) -> Member {
 fn elected_with(stored: Stored, given_up: Option<Position>) -> Member {
     let voters = stored.register.clone().unwrap().voters;
     let mut candidate = Member::start(0, stored);
-    let stands_at = candidate.0.wake_at();
-    candidate.step(Input::Tick, stands_at);
+    let timeout_at = candidate.0.wake_at();
+    candidate.step(Input::Tick, timeout_at);
     let promised = 5;
-    candidate.hear(1, Message::PreVoteGranted { promised }, stands_at);
-    candidate.hear(1, vote(voters, given_up), stands_at);
+    candidate.receive(1, Message::PreVoteGranted { promised }, timeout_at);
+    candidate.receive(1, vote(voters, given_up), timeout_at);
     candidate
 }
 
-/// The same, accepted by member 1, which is in sync.
+/// Member 0 as the leader, accepted by member 1, which is in sync.
 fn leader(count: u16) -> Member {
     let mut leader = elected(count);
     let elected_at = leader.0.writable_until() - register(voters(count)).lease_of_leader();
-    leader.answer(1, elected_at, Replica::InSync);
+    leader.ack_from(1, elected_at, Replica::InSync);
     assert!(matches!(leader.0.order().1, Order::Lead { term: 6, .. }));
     leader
 }
 
 impl Member {
-    /// The follower `from` answers a heartbeat of `now`.
-    fn answer(&mut self, from: u16, now: Millis, replica: Replica) -> Vec<(MemberId, Message)> {
+    /// Delivers the acknowledgement by follower `from` of a heartbeat sent at `now`.
+    fn ack_from(&mut self, from: u16, now: Millis, replica: Replica) -> Vec<(MemberId, Message)> {
         let ack = HeartbeatAck {
             version: self.0.stored().register.as_ref().unwrap().version(),
             sent: now,
@@ -158,45 +158,45 @@ impl Member {
             replica,
             unfit: false,
         };
-        self.hear(from, Message::HeartbeatAck(ack), now)
+        self.receive(from, Message::HeartbeatAck(ack), now)
     }
 
-    /// Whether its next heartbeat lets `member` be rebuilt.
-    fn lets_be_rebuilt(&mut self, member: u16) -> bool {
+    /// Whether the next heartbeat permits `member` to rebuild.
+    fn permits_rebuild(&mut self, member: u16) -> bool {
         let at = self.0.wake_at();
         let sent = self.step(Input::Tick, at);
-        let lets = |(to, message): &_| match message {
+        let permits = |(to, message): &_| match message {
             Message::Heartbeat(heartbeat) => *to == id(member) && heartbeat.rebuild,
             _ => false,
         };
-        sent.iter().any(lets)
+        sent.iter().any(permits)
     }
 }
 
 #[test]
-fn a_voter_that_starts_waits_until_leases_that_it_may_have_granted_are_over() {
+fn a_restarted_voter_waits_for_earlier_leases_to_expire() {
     let mut voter = Member::start(1, stored(voters(3)));
-    assert!(!voter.helps(2, (5, 1), LEASE));
-    assert!(voter.helps(2, (5, 1), LEASE + LEASE / 100));
+    assert!(!voter.grants_pre_vote(2, (5, 1), LEASE));
+    assert!(voter.grants_pre_vote(2, (5, 1), LEASE + LEASE / 100));
 }
 
 #[test]
-fn a_vote_for_the_own_leader_leaves_its_lease_as_it_is() {
+fn a_renewal_vote_does_not_shorten_the_lease() {
     let mut voter = Member::start(1, stored(voters(3)));
-    voter.hear_leader(5_000);
+    voter.receive_heartbeat(5_000);
     let claim = Claim::Renewal;
-    voter.hear(0, Message::Prepare { epoch: 7, claim }, 5_010);
+    voter.receive(0, Message::Prepare { epoch: 7, claim }, 5_010);
     assert_eq!(voter.0.stored().promised.epoch, 7);
-    assert!(!voter.helps(2, (5, 1), 5_000 + LEASE));
+    assert!(!voter.grants_pre_vote(2, (5, 1), 5_000 + LEASE));
 }
 
 #[test]
-fn who_was_removed_gets_no_votes() {
+fn a_removed_member_gets_no_pre_votes() {
     let mut changed = stored(voters(2));
     changed.register.as_mut().unwrap().revision = 2;
     let mut voter = Member::start(1, changed);
-    assert!(!voter.helps(2, (5, 1), 10 * LEASE));
-    assert!(voter.helps(0, (5, 1), 10 * LEASE));
+    assert!(!voter.grants_pre_vote(2, (5, 1), 10 * LEASE));
+    assert!(voter.grants_pre_vote(0, (5, 1), 10 * LEASE));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_leader_that_asks_for_a_higher_epoch_steps_down_for_a_newer_one() {
     let mut leader = leader(3);
     let now = leader.0.wake_at().min(leader.0.writable_until() - 1);
     let (promised, to) = (8, id(2));
-    let asked = leader.hear(2, Message::Refused { promised, to }, now);
+    let asked = leader.receive(2, Message::Refused { promised, to }, now);
     let claim = Claim::Renewal;
     assert!(asked.contains(&(id(1), Message::Prepare { epoch: 9, claim })));
     let mut newer = register(voters(3));
@@ -215,18 +215,18 @@ fn a_leader_that_asks_for_a_higher_epoch_steps_down_for_a_newer_one() {
         position: None,
         given_up: None,
     };
-    leader.hear(1, Message::Promise(vote), now);
+    leader.receive(1, Message::Promise(vote), now);
     assert_eq!(leader.0.order().1, &Order::Fence);
     assert_eq!(leader.0.writable_until(), 0);
 }
 
 #[test]
 fn a_leader_that_no_majority_has_accepted_asks_for_no_higher_epoch() {
-    // Somebody else may have been elected and confirmed writes: a new vote must look at the data.
+    // Another leader may have committed writes, so a new election must compare positions.
     let mut leader = elected(3);
     let now = leader.0.writable_until() - LEASE / 2;
     let (promised, to) = (8, id(2));
-    let sent = leader.hear(2, Message::Refused { promised, to }, now);
+    let sent = leader.receive(2, Message::Refused { promised, to }, now);
     let asks = |(_, message): &_| matches!(message, Message::Prepare { .. });
     assert!(!sent.iter().any(asks));
 }
@@ -238,13 +238,13 @@ fn a_request_for_a_higher_epoch_is_repeated_and_so_is_its_answer() {
     let (promised, to, claim) = (8, id(2), Claim::Renewal);
     let request = Message::Prepare { epoch: 9, claim };
     for _ in 0..3 {
-        let sent = leader.hear(2, Message::Refused { promised, to }, now);
+        let sent = leader.receive(2, Message::Refused { promised, to }, now);
         assert!(sent.contains(&(id(2), request.clone())));
     }
     let mut voter = Member::start(1, stored(voters(3)));
-    voter.hear_leader(5_000);
+    voter.receive_heartbeat(5_000);
     for _ in 0..3 {
-        let answer = voter.hear(0, request.clone(), 5_010);
+        let answer = voter.receive(0, request.clone(), 5_010);
         assert!(
             matches!(answer[..], [(_, Message::Promise(_))]),
             "{answer:?}"
@@ -253,35 +253,35 @@ fn a_request_for_a_higher_epoch_is_repeated_and_so_is_its_answer() {
 }
 
 #[test]
-fn a_copy_that_was_not_heard_of_for_long_lets_no_other_be_rebuilt() {
+fn an_unresponsive_follower_does_not_count_towards_permitting_a_rebuild() {
     let mut leader = leader(3);
     let mut now = leader.0.writable_until() - LEASE / 2;
-    leader.answer(2, now, Replica::Diverged);
-    assert!(leader.lets_be_rebuilt(2), "member 1 has everything");
+    leader.ack_from(2, now, Replica::Diverged);
+    assert!(leader.permits_rebuild(2), "member 1 has all data");
     for _ in 0..5 {
         now += LEASE / 2;
-        leader.answer(2, now, Replica::Diverged);
+        leader.ack_from(2, now, Replica::Diverged);
     }
     assert!(
-        !leader.lets_be_rebuilt(2),
-        "who knows what became of member 1"
+        !leader.permits_rebuild(2),
+        "the state of member 1 is unknown"
     );
 }
 
-/// The old copy of the next in turn may be the only one beside the leader's until then.
+/// Until a rebuild completes, the next member may have the only copy besides the leader's.
 #[test]
-fn copies_are_rebuilt_one_after_the_other_and_nobody_waits_for_the_dead() {
+fn rebuilds_run_one_at_a_time_and_skip_unresponsive_members() {
     let mut leader = leader(3);
     let mut now = leader.0.writable_until() - LEASE * 3 / 4;
     let mut after = |leases: Millis, first: Option<Replica>| {
         for _ in 0..2 * leases {
             now += LEASE / 2;
             if let Some(first) = first {
-                leader.answer(1, now, first);
+                leader.ack_from(1, now, first);
             }
-            leader.answer(2, now, Replica::Diverged);
+            leader.ack_from(2, now, Replica::Diverged);
         }
-        [1, 2].map(|member| leader.lets_be_rebuilt(member))
+        [1, 2].map(|member| leader.permits_rebuild(member))
     };
     assert_eq!(after(30, Some(Replica::Diverged)), [false, false]);
     assert_eq!(after(15, Some(Replica::Diverged)), [true, false]);
@@ -303,11 +303,11 @@ fn a_voter_that_is_being_rebuilt_does_not_keep_a_longer_copy_from_leading() {
         );
         candidate.0.stored().register.as_ref().unwrap().epoch == 6
     };
-    assert!(leads(10), "whatever it had confirmed is here");
-    assert!(!leads(11), "it may have confirmed more");
+    assert!(leads(10), "the candidate has all that the voter discarded");
+    assert!(!leads(11), "the voter may have acknowledged more writes");
 }
 
-/// Whoever replays for long tells late how much it has.
+/// A member with a long log replay reports its position late.
 #[test]
 fn under_async_a_copy_of_unknown_length_is_waited_for() {
     let mut stored = stored(voters(3));
@@ -319,7 +319,7 @@ fn under_async_a_copy_of_unknown_length_is_waited_for() {
     while candidate.0.writable_until() == 0 {
         candidate.step(Input::Tick, now);
         let epoch = candidate.0.stored().promised.epoch;
-        candidate.hear(1, Message::PreVoteGranted { promised: epoch }, now);
+        candidate.receive(1, Message::PreVoteGranted { promised: epoch }, now);
         let epoch = candidate.0.stored().promised.epoch;
         let vote = Promise {
             epoch,
@@ -327,16 +327,16 @@ fn under_async_a_copy_of_unknown_length_is_waited_for() {
             position: None,
             given_up: None,
         };
-        candidate.hear(1, Message::Promise(vote), now);
+        candidate.receive(1, Message::Promise(vote), now);
         waited = now;
         now = candidate.0.wake_at();
-        assert!(now < 60 * LEASE, "some copy must do in the end");
+        assert!(now < 60 * LEASE, "no leader was elected");
     }
     assert!(waited > 5 * LEASE, "{waited}");
 }
 
 #[test]
-fn an_engine_that_cannot_be_ended_keeps_nobody_from_leading() {
+fn a_hung_engine_does_not_block_a_failover() {
     let mut leader = leader(3);
     leader.1 = true;
     let mut now = leader.0.writable_until() - LEASE / 2;
@@ -345,44 +345,47 @@ fn an_engine_that_cannot_be_ended_keeps_nobody_from_leading() {
     while leader.0.writable_until() > 0 {
         now = leader.0.wake_at();
         leader.step(Input::Tick, now);
-        leader.answer(1, now, Replica::InSync);
-        assert!(now < begin + 4 * LEASE, "it holds the others' leases");
+        leader.ack_from(1, now, Replica::InSync);
+        assert!(
+            now < begin + 4 * LEASE,
+            "the leader keeps renewing its lease"
+        );
     }
-    // It stands again at times, and leaves others the time to do so.
-    let stands_at = leader.0.wake_at();
-    leader.step(Input::Tick, stands_at);
-    leader.hear(1, Message::PreVoteGranted { promised: 6 }, stands_at);
+    // The former leader campaigns again, but then backs off so that other members can win.
+    let timeout_at = leader.0.wake_at();
+    leader.step(Input::Tick, timeout_at);
+    leader.receive(1, Message::PreVoteGranted { promised: 6 }, timeout_at);
     let gives_up_at = leader.0.wake_at();
     assert_eq!(leader.step(Input::Tick, gives_up_at), []);
     assert!(leader.0.wake_at() >= gives_up_at + LEASE);
 }
 
 #[test]
-fn a_newcomer_that_died_a_moment_ago_costs_nobody_the_majority() {
+fn adding_a_voter_that_just_failed_preserves_the_quorum() {
     let mut leader = leader(3);
     let now = leader.0.writable_until() - LEASE / 2;
-    leader.answer(3, now, Replica::InSync);
-    // Member 2 is lost, and member 3 shall replace it but has died meanwhile.
-    let wanted: Voters = [id(0), id(1), id(3)].into_iter().collect();
-    leader.step(wants(wanted.clone(), Durability::Quorum), now);
+    leader.ack_from(3, now, Replica::InSync);
+    // Member 2 is lost. Member 3 is its replacement, but has just failed too.
+    let desired: Voters = [id(0), id(1), id(3)].into_iter().collect();
+    leader.step(view_input(desired.clone(), Durability::Quorum), now);
     for later in 1..=LEASE {
-        leader.answer(1, now + later, Replica::InSync);
+        leader.ack_from(1, now + later, Replica::InSync);
         let voters = &leader.0.stored().register.as_ref().unwrap().voters;
-        let well = |voter| voter == id(0) || voter == id(1);
-        assert!(voters.have_majority(well), "{voters:?}");
+        let is_healthy = |voter| voter == id(0) || voter == id(1);
+        assert!(voters.have_majority(is_healthy), "{voters:?}");
     }
-    assert_eq!(leader.0.stored().register.as_ref().unwrap().voters, wanted);
+    assert_eq!(leader.0.stored().register.as_ref().unwrap().voters, desired);
 }
 
 #[test]
-fn an_odd_number_votes_but_two_that_are_left_under_quorum_both_do() {
-    let votes = |before: u16, wanted: u16, durability| {
+fn the_voter_count_is_odd_unless_a_quorum_group_shrinks_to_two() {
+    let votes = |before: u16, desired: u16, durability| {
         let mut leader = leader(before);
         let begin = leader.0.writable_until() - LEASE / 2;
-        leader.step(wants(voters(wanted), durability), begin);
+        leader.step(view_input(voters(desired), durability), begin);
         for now in begin..begin + 20 {
             for follower in 1..4 {
-                leader.answer(follower, now, Replica::InSync);
+                leader.ack_from(follower, now, Replica::InSync);
             }
         }
         leader.0.stored().register.clone().unwrap().voters.len()
@@ -392,18 +395,22 @@ fn an_odd_number_votes_but_two_that_are_left_under_quorum_both_do() {
     assert_eq!(votes(3, 4, Durability::Quorum), 3);
     let alone = stored(voters(1));
     let mut alone = Member::start(0, alone);
-    alone.step(wants(voters(2), Durability::Quorum), 1);
+    alone.step(view_input(voters(2), Durability::Quorum), 1);
     for now in 2..20 {
-        alone.answer(1, now, Replica::InSync);
+        alone.ack_from(1, now, Replica::InSync);
     }
     let register = alone.0.stored().register.clone().unwrap();
-    assert_eq!(register.voters, voters(1), "a third member comes soon");
+    assert_eq!(
+        register.voters,
+        voters(1),
+        "a growing group waits for three"
+    );
 }
 
 #[test]
-fn a_copy_that_is_too_far_behind_waits_for_leave_to_be_rebuilt() {
+fn a_copy_that_is_too_far_behind_waits_for_permission_to_rebuild() {
     let mut voter = Member::start(1, stored(voters(3)));
-    voter.hear_leader(5_000);
+    voter.receive_heartbeat(5_000);
     assert!(matches!(
         voter.0.order().1,
         Order::Follow { rebuild: false, .. }
@@ -418,7 +425,7 @@ fn a_copy_that_is_too_far_behind_waits_for_leave_to_be_rebuilt() {
             hands_over: false,
         };
         let (from, message) = (id(0), Message::Heartbeat(heartbeat));
-        let mut said = voter
+        let mut output = voter
             .0
             .step(Input::Message { from, message }, sent)
             .messages;
@@ -432,16 +439,16 @@ fn a_copy_that_is_too_far_behind_waits_for_leave_to_be_rebuilt() {
                 copied_in: None,
                 unfit: false,
             };
-            said.extend(voter.0.step(Input::Engine(engine), sent).messages);
+            output.extend(voter.0.step(Input::Engine(engine), sent).messages);
         }
         let asks = |(_, message): &_| matches!(message, Message::HeartbeatAck(ack) if ack.replica == Replica::Diverged);
         (
-            said.iter().any(asks),
+            output.iter().any(asks),
             voter.0.order().1.clone(),
             voter.0.stored().given_up.offset == 10,
         )
     };
-    // Not before it is known what is given up.
+    // The rebuild waits until the discarded position is known.
     assert_eq!(behind(true, None, 5_050), (false, Order::Fence, false));
     assert_eq!(behind(false, Some(10), 5_100), (true, Order::Fence, false));
     let (_, order, remembers) = behind(true, Some(10), 5_200);
@@ -452,12 +459,12 @@ fn a_copy_that_is_too_far_behind_waits_for_leave_to_be_rebuilt() {
 }
 
 #[test]
-fn who_refounds_leads_alone_and_others_give_up_their_data_also_after_elections_that_it_missed() {
-    let anew = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
-    let (mut seeder, mut now) = (Member::start(2, anew), 0);
+fn a_seeded_member_leads_alone_and_outranks_elections_that_it_missed() {
+    let seeded = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
+    let (mut seeder, mut now) = (Member::start(2, seeded), 0);
     while !matches!(seeder.0.order().1, Order::Lead { .. }) {
         now += 100;
-        assert!(now < 10 * LEASE, "it needs nobody's vote");
+        assert!(now < 10 * LEASE, "a sole voter must not need other votes");
         seeder.step(Input::Tick, now);
     }
     let mut later = stored(voters(3));
@@ -470,9 +477,9 @@ fn who_refounds_leads_alone_and_others_give_up_their_data_also_after_elections_t
         rebuild: false,
         hands_over: false,
     };
-    let said = other.hear(2, Message::Heartbeat(heartbeat), now);
+    let output = other.receive(2, Message::Heartbeat(heartbeat), now);
     assert!(
-        matches!(said.last(), Some((_, Message::HeartbeatAck(ack))) if ack.replica == Replica::Diverged),
-        "{said:?}"
+        matches!(output.last(), Some((_, Message::HeartbeatAck(ack))) if ack.replica == Replica::Diverged),
+        "{output:?}"
     );
 }

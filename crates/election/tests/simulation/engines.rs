@@ -1,4 +1,4 @@
-//! The members' engines: clients write to them, followers read from leaders, and orders take their time.
+//! Simulated engines: client writes, replication, and orders that take time to apply.
 
 use backlot_election::{Input, MemberId, Order, Participant};
 
@@ -7,36 +7,36 @@ use crate::world::{Event, LEASE, World};
 
 impl World {
     pub fn write(&mut self) {
-        let pause = self.chance.between(5, 60);
-        self.after(pause, Event::Write);
+        let delay = self.random.between(5, 60);
+        self.after(delay, Event::Write);
         for index in 0..self.members.len() {
             if self.members[index].writable(self.now) {
                 self.writes += 1;
                 let database = &mut self.members[index].database;
                 database.log.push(self.writes);
-                if self.faults_until > 0 && self.chance.percent(1) {
-                    database.drop_old();
+                if self.faults_until > 0 && self.random.percent(1) {
+                    database.trim_log();
                 }
-                self.answer_clients(index);
+                self.commit_writes(index);
             }
         }
     }
 
-    pub fn answer_clients(&mut self, index: usize) {
+    pub fn commit_writes(&mut self, index: usize) {
         if self.members[index].writable(self.now) {
             let member = &mut self.members[index];
             let promises = member.participant.as_ref().and_then(Participant::promises);
             if let Mode::Leads { term } = member.database.mode {
-                let done = member.database.newly_done();
-                self.laws.done(term, done, promises);
+                let committed = member.database.newly_committed();
+                self.invariants.record_commits(term, committed, promises);
             }
         }
     }
 
-    /// A follower reads what is new, and says what it has.
+    /// Replicates new writes to a follower and sends its acknowledgement.
     pub fn replicate(&mut self, index: usize) {
-        let pause = self.chance.between(10, 60);
-        self.after(pause, Event::Replicate { member: index });
+        let delay = self.random.between(10, 60);
+        self.after(delay, Event::Replicate { member: index });
         if self.now < self.members[index].frozen_until || !self.members[index].database.running {
             return;
         }
@@ -44,22 +44,22 @@ impl World {
             && let Some(source) = self.reachable(index, leader)
         {
             let theirs = self.members[source].database.log.clone();
-            let (kept_from, drops) = {
+            let (retained_from, trims) = {
                 let database = &self.members[source].database;
-                (database.kept_from, Some(database.drops))
+                (database.retained_from, Some(database.trims))
             };
             let database = &mut self.members[index].database;
-            let is_copying = database.log.len() < database.whole_at;
-            if database.log.len() < kept_from && database.attached != drops && !is_copying {
+            let is_copying = database.log.len() < database.complete_at;
+            if database.log.len() < retained_from && database.attached != trims && !is_copying {
                 (database.too_far_behind, database.copied_in) = (Some(term), None);
             } else if database.read(&theirs) {
-                database.attached = drops;
+                database.attached = trims;
                 let (length, from) = (database.log.len(), self.members[index].id);
                 let process = self.members[source].database.process;
                 if !self.cut.contains(&(index, source)) {
-                    let pause = self.chance.between(1, 4);
+                    let delay = self.random.between(1, 4);
                     self.after(
-                        pause,
+                        delay,
                         Event::Confirm {
                             to: source,
                             process,
@@ -71,14 +71,14 @@ impl World {
             } else {
                 assert!(
                     self.members[source].database.mode != Mode::Leads { term },
-                    "{index} follows {source} with other data, and nobody noticed"
+                    "{index} follows {source} with undetected divergence"
                 );
             }
         }
         self.step(index, Input::Tick);
     }
 
-    /// The member whose engine `index` can read from.
+    /// Returns the index of member `id` if member `index` can read from its engine.
     fn reachable(&self, index: usize, id: MemberId) -> Option<usize> {
         let source = self.members.iter().position(|member| member.id == id)?;
         let member = &self.members[source];
@@ -86,17 +86,17 @@ impl World {
         (reads && member.database.running && self.now >= member.frozen_until).then_some(source)
     }
 
-    pub fn obey(&mut self, index: usize, boot: u32, number: u64, order: &Order) {
+    pub fn apply_order(&mut self, index: usize, boot: u32, number: u64, order: &Order) {
         let member = &self.members[index];
         if member.boot != boot || number <= member.database.order {
             return;
         }
         if self.now < member.frozen_until {
-            let pause = member.frozen_until - self.now;
+            let delay = member.frozen_until - self.now;
             let order = order.clone();
             return self.after(
-                pause,
-                Event::Obey {
+                delay,
+                Event::ApplyOrder {
                     member: index,
                     boot,
                     number,
@@ -106,32 +106,32 @@ impl World {
         }
         let killed = *order == Order::Fence
             && matches!(member.database.mode, Mode::Leads { .. })
-            && self.chance.percent(50);
+            && self.random.percent(50);
         if killed {
             self.kill_engine(index);
         }
         if !self.members[index].database.running && *order != Order::Fence {
-            // When it runs again, it gets its newest order again.
+            // The engine receives the newest order again when it restarts.
             return;
         }
         let log = match order {
             Order::Follow { leader, .. } => self
                 .reachable(index, *leader)
                 .map(|leader| &self.members[leader].database)
-                .map(|database| (database.log.clone(), database.drops)),
+                .map(|database| (database.log.clone(), database.trims)),
             _ => None,
         };
         let database = &mut self.members[index].database;
-        database.obey(
+        database.apply_order(
             number,
             order,
-            log.as_ref().map(|(log, drops)| (&log[..], *drops)),
+            log.as_ref().map(|(log, trims)| (&log[..], *trims)),
         );
         if database.order != number {
             let order = order.clone();
             return self.after(
                 100,
-                Event::Obey {
+                Event::ApplyOrder {
                     member: index,
                     boot,
                     number,
@@ -141,21 +141,21 @@ impl World {
         }
         let member = &self.members[index];
         if let Mode::Leads { term } = member.database.mode
-            // Whom its machine held up until its time was over, the keeper ends before a client writes.
+            // If the lease expired during a freeze, the supervisor kills the engine before a write.
             && member.writable(self.now)
         {
-            self.laws.leads(index, term, &member.database.log);
+            self.invariants.leads(index, term, &member.database.log);
         }
-        self.answer_clients(index);
+        self.commit_writes(index);
         self.step(index, Input::Tick);
     }
 
     pub fn kill_engine(&mut self, index: usize) {
-        self.tell(|| format!("{index} has no engine any more"));
-        let (pause, boot) = (self.chance.between(20, 400), self.members[index].boot);
+        self.trace(|| format!("the engine of {index} exits"));
+        let (delay, boot) = (self.random.between(20, 400), self.members[index].boot);
         self.members[index].database.die();
         self.after(
-            pause,
+            delay,
             Event::EngineStarts {
                 member: index,
                 boot,
@@ -183,7 +183,7 @@ impl World {
         let order = order.clone();
         self.after(
             1,
-            Event::Obey {
+            Event::ApplyOrder {
                 member: index,
                 boot,
                 number,
@@ -192,15 +192,15 @@ impl World {
         );
     }
 
-    /// The keeper ends an engine whose time is over.
-    pub fn keep(&mut self, index: usize) {
+    /// Models the supervisor, which kills a writable engine when its lease expires.
+    pub fn enforce_deadline(&mut self, index: usize) {
         let member = &mut self.members[index];
         let left = member.deadline.saturating_sub(member.time(self.now));
         let leads = matches!(member.database.mode, Mode::Leads { .. });
         if left > 0 && left < 10 * LEASE {
-            member.looks_at = self.now + left * 101 / 100 + 1;
-            self.after(left * 101 / 100 + 1, Event::KeeperLooks { member: index });
-        } else if left == 0 && leads && member.database.running && !member.unguarded {
+            member.checks_at = self.now + left * 101 / 100 + 1;
+            self.after(left * 101 / 100 + 1, Event::CheckDeadline { member: index });
+        } else if left == 0 && leads && member.database.running && !member.unsupervised {
             self.kill_engine(index);
             self.step(index, Input::Tick);
         }

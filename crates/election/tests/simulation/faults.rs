@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! Random fault injection.
 
 use backlot_election::{Durability, Input, MemberId, Stored, Voters};
 
@@ -7,44 +7,44 @@ use crate::world::{Event, LEASE, World};
 
 impl World {
     pub fn fault(&mut self) {
-        // Some come while the last one is still felt.
-        let longest = if self.chance.percent(30) { 100 } else { 3_000 };
-        let pause = self.chance.between(1, longest);
-        self.after(pause, Event::Fault);
-        let index = self.chance.index(self.members.len());
-        let other = self.chance.index(self.members.len());
+        // Some faults occur before the group has recovered from the previous fault.
+        let longest = if self.random.percent(30) { 100 } else { 3_000 };
+        let delay = self.random.between(1, longest);
+        self.after(delay, Event::Fault);
+        let index = self.random.index(self.members.len());
+        let other = self.random.index(self.members.len());
         let now = self.now;
-        match self.chance.between(0, 14) {
+        match self.random.between(0, 14) {
             0 | 1 => {
-                self.tell(|| format!("{index} crashes"));
+                self.trace(|| format!("{index} crashes"));
                 self.crash(index);
             }
             2 => self.kill_engine(index),
             3 => {
-                self.tell(|| format!("{index} is cut off"));
+                self.trace(|| format!("{index} is cut off"));
                 for other in (0..self.members.len()).filter(|other| *other != index) {
                     self.cut.extend([(index, other), (other, index)]);
                 }
             }
             4 => {
-                self.tell(|| format!("{other} hears nothing from {index}"));
+                self.trace(|| format!("{other} receives nothing from {index}"));
                 self.cut.insert((index, other));
             }
             5..=7 => self.cut.clear(),
             8 => {
-                self.members[index].paused_until = now + self.chance.between(10, 3 * LEASE);
-                self.tell(|| format!("{index}'s pilot stops"));
+                self.members[index].paused_until = now + self.random.between(10, 3 * LEASE);
+                self.trace(|| format!("{index}'s agent runtime pauses"));
             }
             9 => {
-                self.members[index].frozen_until = now + self.chance.between(10, 3 * LEASE);
-                self.tell(|| format!("{index}'s machine stops"));
-                self.after(3 * LEASE, Event::KeeperLooks { member: index });
+                self.members[index].frozen_until = now + self.random.between(10, 3 * LEASE);
+                self.trace(|| format!("{index}'s machine freezes"));
+                self.after(3 * LEASE, Event::CheckDeadline { member: index });
             }
             10 => {
-                self.tell(|| format!("{index} and its keeper are stopped by hand"));
-                self.members[index].unguarded = true;
-                self.members[index].paused_until = now + self.chance.between(10, 3 * LEASE);
-                self.laws.allow_two_writable();
+                self.trace(|| format!("{index} and its supervisor are paused"));
+                self.members[index].unsupervised = true;
+                self.members[index].paused_until = now + self.random.between(10, 3 * LEASE);
+                self.invariants.allow_two_writable();
             }
             11 => self.lose_a_volume(index),
             12 => self.resize(),
@@ -53,11 +53,11 @@ impl World {
                     Durability::Quorum => Durability::Async,
                     Durability::Async => Durability::Quorum,
                 };
-                self.want(self.view.voters.clone());
+                self.request_voters(self.view.voters.clone());
             }
             _ => {
                 let to = self.members[other].id;
-                self.tell(|| format!("somebody asks for {other} as the leader"));
+                self.trace(|| format!("a switchover to {other} is requested"));
                 for member in 0..self.members.len() {
                     self.step(member, Input::Switchover { to: Some(to) });
                 }
@@ -65,24 +65,27 @@ impl World {
         }
     }
 
-    /// Everything works from now on.
+    /// Ends all network partitions and resumes all supervisors.
     pub fn heal(&mut self) {
-        self.tell(|| "no more faults".into());
+        self.trace(|| "no more faults".into());
         self.cut.clear();
         for index in 0..self.members.len() {
-            self.members[index].unguarded = false;
-            self.after(0, Event::KeeperLooks { member: index });
-            self.look(index);
+            self.members[index].unsupervised = false;
+            self.after(0, Event::CheckDeadline { member: index });
+            self.send_view(index);
         }
     }
 
-    /// A volume may go only while everybody else has everything, as one that fails does with luck.
+    /// Destroys a volume, but only while all other members have all data.
     fn lose_a_volume(&mut self, index: usize) {
-        if !self.laws.all_is_well(self.now, &self.members, &self.view) || self.view.voters.len() < 3
+        if !self
+            .invariants
+            .has_converged(self.now, &self.members, &self.view)
+            || self.view.voters.len() < 3
         {
             return;
         }
-        self.tell(|| format!("{index} loses its volume"));
+        self.trace(|| format!("{index} loses its volume"));
         self.crash(index);
         let member = &mut self.members[index];
         let lost = member.id;
@@ -95,7 +98,7 @@ impl World {
         member.database = Database::new();
         member.database.process = process + 1;
         let new = member.id;
-        self.want(
+        self.request_voters(
             self.view
                 .voters
                 .iter()
@@ -104,7 +107,8 @@ impl World {
         );
     }
 
-    /// To one member, or back to all; not before a lost voter is replaced, since on the way there are two.
+    /// Scales to one voter, or back to all. Does nothing until a lost voter has been replaced,
+    /// because the change passes through a configuration of two voters.
     fn resize(&mut self) {
         let all: Voters = self.members.iter().map(|member| member.id).collect();
         let registers = self
@@ -115,19 +119,19 @@ impl World {
         if !newest.voters.iter().all(|voter| all.contains(voter)) {
             return;
         }
-        let one = self.members[self.chance.index(self.members.len())].id;
+        let one = self.members[self.random.index(self.members.len())].id;
         let single = self.view.voters.len() > 1;
-        self.want(if single {
+        self.request_voters(if single {
             [one].into_iter().collect()
         } else {
             all
         });
     }
 
-    pub fn want(&mut self, voters: Voters) {
-        self.tell(|| {
+    pub fn request_voters(&mut self, voters: Voters) {
+        self.trace(|| {
             format!(
-                "the operator wants {:?} of {voters:?}",
+                "the operator requests {:?} with {voters:?}",
                 self.view.durability
             )
         });
@@ -136,7 +140,7 @@ impl World {
         self.view.learners.retain(|id| !voters.contains(*id));
         self.view.voters = voters;
         for member in 0..self.members.len() {
-            self.look(member);
+            self.send_view(member);
         }
     }
 }

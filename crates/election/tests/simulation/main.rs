@@ -1,11 +1,13 @@
-//! Whole groups on a simulated network, with engines, clocks and disks that fail: each seed is one
-//! life, and the same seed is the same life again.
+//! Deterministic simulation of whole groups with faulty networks, engines, clocks and disks. Each
+//! seed is one reproducible run.
 //!
 //! ```text
-//! cargo test -p backlot-election --test simulation                        # 1,000 seeds; `make qualify` runs 10,000
+//! # 1,000 seeds; `make qualify` runs 10,000
+//! cargo test -p backlot-election --test simulation
+//! # More seeds; ELECTION_FIRST sets the first seed
 //! ELECTION_SEEDS=1000000 cargo test --profile soak -p backlot-election --test simulation
-//! ELECTION_FIRST=1000000 …                                                # others than the first
-//! ELECTION_SEED=17 cargo test -p backlot-election --test simulation -- --nocapture   # one, told step by step
+//! # One seed, with a trace of every step
+//! ELECTION_SEED=17 cargo test -p backlot-election --test simulation -- --nocapture
 //! ```
 
 #![expect(
@@ -14,13 +16,13 @@
     reason = "a test fails by panicking"
 )]
 
-mod chance;
 #[path = "../engine/database.rs"]
 mod database;
 mod engines;
 mod faults;
-mod laws;
+mod invariants;
 mod network;
+mod random;
 mod stress;
 mod world;
 
@@ -31,22 +33,22 @@ use std::thread;
 
 use world::World;
 
-/// Lives that once showed a defect, each found among hundreds of thousands.
-const ENDED_BADLY: [u64; 3] = [302_313, 335_931, 345_748];
+/// Seeds that exposed a bug in the past. Each was found among hundreds of thousands of runs.
+const REGRESSION_SEEDS: [u64; 3] = [302_313, 335_931, 345_748];
 
 fn from_env(name: &str) -> Option<u64> {
     env::var(name).ok().map(|value| value.parse().expect(name))
 }
 
 #[test]
-fn no_life_loses_a_confirmed_write_or_has_two_leaders() {
+fn no_run_loses_a_committed_write_or_has_two_leaders() {
     if let Some(seed) = from_env("ELECTION_SEED") {
-        World::new(seed, true).live();
+        World::new(seed, true).run();
         return;
     }
-    let lives = from_env("ELECTION_SEEDS").unwrap_or(1_000);
+    let runs = from_env("ELECTION_SEEDS").unwrap_or(1_000);
     let first = from_env("ELECTION_FIRST").unwrap_or(0);
-    let all = ENDED_BADLY.iter().copied().chain(first..first + lives);
+    let all = REGRESSION_SEEDS.iter().copied().chain(first..first + runs);
     let seeds: Vec<u64> = all.collect();
     let (next, elections, writes) = (AtomicUsize::new(0), AtomicU64::new(0), AtomicU64::new(0));
     let threads = thread::available_parallelism().map_or(1, usize::from);
@@ -57,16 +59,16 @@ fn no_life_loses_a_confirmed_write_or_has_two_leaders() {
                     let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) else {
                         return;
                     };
-                    let life = catch_unwind(AssertUnwindSafe(|| World::new(seed, false).live()));
-                    let Ok(life) = life else {
+                    let stats = catch_unwind(AssertUnwindSafe(|| World::new(seed, false).run()));
+                    let Ok(stats) = stats else {
                         next.store(seeds.len(), Ordering::Relaxed);
-                        panic!("see it again with ELECTION_SEED={seed}");
+                        panic!("reproduce the failure with ELECTION_SEED={seed}");
                     };
-                    elections.fetch_add(life.elections, Ordering::Relaxed);
-                    writes.fetch_add(life.confirmed, Ordering::Relaxed);
+                    elections.fetch_add(stats.elections, Ordering::Relaxed);
+                    writes.fetch_add(stats.confirmed, Ordering::Relaxed);
                 }
             });
         }
     });
-    println!("{lives} lives, {elections:?} elections, {writes:?} confirmed writes");
+    println!("{runs} runs, {elections:?} elections, {writes:?} committed writes");
 }

@@ -36,7 +36,7 @@ impl SlowDisk {
 pub enum Stress {
     /// A write has been in progress for another keepalive interval.
     Writing { member: usize, boot: u32 },
-    /// An agent gets no CPU for a moment, again and again.
+    /// An agent is repeatedly starved of CPU for a short time.
     Starve { member: usize },
     /// The lease is changed repeatedly until this time.
     ChangeLease { until: Millis },
@@ -51,16 +51,16 @@ impl World {
                 }
             }
             Stress::Starve { member } => {
-                let pause = self.chance.between(1, LEASE / 8);
+                let delay = self.random.between(1, LEASE / 8);
                 let paused_until = &mut self.members[member].paused_until;
-                *paused_until = (self.now + pause).max(*paused_until);
-                self.after(pause + 25, Event::Stress(stress));
+                *paused_until = (self.now + delay).max(*paused_until);
+                self.after(delay + 25, Event::Stress(stress));
             }
             Stress::ChangeLease { until } if self.now < until => {
-                self.view.lease = Some(LEASE * self.chance.between(1, 4));
-                self.want(self.view.voters.clone());
-                let pause = self.chance.between(100, 8_000);
-                self.after(pause, Event::Stress(stress));
+                self.view.lease = Some(LEASE * self.random.between(1, 4));
+                self.request_voters(self.view.voters.clone());
+                let delay = self.random.between(100, 8_000);
+                self.after(delay, Event::Stress(stress));
             }
             Stress::ChangeLease { .. } => {}
         }
@@ -96,7 +96,7 @@ impl World {
             self.keep_alive(index, None);
             return false;
         };
-        self.carry_out(
+        self.apply_effects(
             index,
             Effects {
                 store: true,
@@ -162,7 +162,7 @@ impl World {
             0
         };
         for member in &mut self.members {
-            member.slow_disk.latency = self.chance.between(fastest, SLOW_WRITE);
+            member.slow_disk.latency = self.random.between(fastest, SLOW_WRITE);
         }
     }
 }
@@ -180,7 +180,7 @@ fn a_leader_is_elected_and_stays_when_fsync_takes_two_seconds() {
     for_each_seed(|seed| {
         let mut world = World::settled(seed);
         world.slow_down_disks(seed);
-        let (leader, elections) = (world.leader().unwrap(), world.laws.elections());
+        let (leader, elections) = (world.leader().unwrap(), world.invariants.elections());
         match seed % 3 {
             0 => world.crash(leader),
             1 => world.kill_engine(leader),
@@ -188,10 +188,13 @@ fn a_leader_is_elected_and_stays_when_fsync_takes_two_seconds() {
         }
         world.step(leader, Input::Tick);
         world.run_for(50_000);
-        let confirmed = world.laws.confirmed();
+        let confirmed = world.invariants.confirmed();
         world.run_for(5_000);
-        assert!(world.laws.confirmed() > confirmed, "no write is confirmed");
-        assert_eq!(world.laws.elections(), elections + 1);
+        assert!(
+            world.invariants.confirmed() > confirmed,
+            "no write is confirmed"
+        );
+        assert_eq!(world.invariants.elections(), elections + 1);
     });
 }
 
@@ -225,11 +228,12 @@ fn random_faults_with_slow_disks_and_lease_changes_lose_no_write() {
         world.stress(Stress::ChangeLease { until: 40_000 });
         world.cold_start = 15_000;
         world.fault();
-        world.live();
+        world.run();
     });
 }
 
-/// The protocol cannot tolerate a voter that exists twice. This is why the agents' TLS handshake includes the namespace.
+/// The protocol cannot tolerate a voter that exists twice. This is why the agents' TLS handshake
+/// includes the namespace.
 #[test]
 #[should_panic(expected = "leads without")]
 fn a_reachable_copy_of_a_voter_loses_acknowledged_writes() {

@@ -1,4 +1,4 @@
-//! Members, their clocks and disks, the network between them, and what happens when.
+//! The simulation's state and event loop: members, clocks, disks and the network.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -8,13 +8,13 @@ use backlot_election::{
 };
 use slab::Slab;
 
-use crate::chance::Chance;
 use crate::database::{Database, Mode};
-use crate::laws::{Laws, state};
+use crate::invariants::{Invariants, state};
+use crate::random::Random;
 use crate::stress::{SlowDisk, Stress};
 
 pub const LEASE: Millis = 1500;
-/// How long things go wrong; then everything must heal.
+/// When fault injection ends. The group must then converge.
 const FAULTS_UNTIL: Millis = 12_000;
 
 #[derive(Clone)]
@@ -22,26 +22,26 @@ pub struct Member {
     pub slow_disk: SlowDisk,
     pub id: MemberId,
     pub disk: Stored,
-    /// `None`: the process is down.
+    /// `None` while the agent is down.
     pub participant: Option<Participant>,
-    /// Counts starts; what was on its way to an earlier one is void.
+    /// Incremented at each crash. Events scheduled for an earlier boot are ignored.
     pub boot: u32,
     pub database: Database,
-    /// Until when the keeper lets the engine take writes, by this member's clock.
+    /// When the supervisor kills a writable engine, on this member's clock.
     pub deadline: Millis,
-    /// The pilot does not run until then.
+    /// The agent runtime is paused until this time.
     pub paused_until: Millis,
-    /// The whole machine does not run until then.
+    /// The whole machine is frozen until this time.
     pub frozen_until: Millis,
-    /// The keeper does not run: nobody ends the engine at its deadline.
-    pub unguarded: bool,
-    /// Parts in a million by which the clock is fast, and what it showed in the beginning.
+    /// Whether the supervisor is paused, so that the engine is not killed at its deadline.
+    pub unsupervised: bool,
+    /// The clock's drift in parts per million, and its initial value.
     pub clock: (i64, Millis),
     ordered: u64,
-    obeys_at: Millis,
-    /// When it is woken, and when its keeper looks next; what was planned for other times is void.
+    applies_at: Millis,
+    /// Time of the next tick. Ticks scheduled for other times are ignored.
     wakes_at: Millis,
-    pub looks_at: Millis,
+    pub checks_at: Millis,
 }
 
 impl Member {
@@ -53,7 +53,7 @@ impl Member {
 
     /// Whether a client could write now.
     pub fn writable(&self, now: Millis) -> bool {
-        let in_time = self.unguarded || self.time(now) < self.deadline;
+        let in_time = self.unsupervised || self.time(now) < self.deadline;
         let leads = matches!(self.database.mode, Mode::Leads { .. });
         leads && self.database.running && in_time && now >= self.frozen_until
     }
@@ -76,7 +76,7 @@ pub enum Event {
         member: usize,
         boot: u32,
     },
-    Obey {
+    ApplyOrder {
         member: usize,
         boot: u32,
         number: u64,
@@ -86,7 +86,7 @@ pub enum Event {
         member: usize,
         boot: u32,
     },
-    KeeperLooks {
+    CheckDeadline {
         member: usize,
     },
     Start {
@@ -96,7 +96,7 @@ pub enum Event {
         member: usize,
     },
     Write,
-    Look {
+    DeliverView {
         member: usize,
         generation: u64,
     },
@@ -110,31 +110,31 @@ pub struct World {
     pub cold_start: Millis,
     pub faults_until: Millis,
     pub time_to_heal: Millis,
-    pub chance: Chance,
+    pub random: Random,
     pub members: Vec<Member>,
-    /// Pairs from → to that hear nothing of each other.
+    /// Directed links (from, to) that drop all traffic.
     pub cut: BTreeSet<(usize, usize)>,
     pub view: View,
-    pub laws: Laws,
-    /// Time, number, and place in `pending`.
+    pub invariants: Invariants,
+    /// Each event's time, sequence number and key in `pending`.
     events: BinaryHeap<Reverse<(Millis, u64, usize)>>,
     pending: Slab<Event>,
-    counted: u64,
+    sequence: u64,
     pub writes: u64,
-    told: bool,
+    verbose: bool,
 }
 
-/// What a life had in it.
-pub struct Life {
+/// Statistics of one simulation run.
+pub struct RunStats {
     pub elections: u64,
     pub confirmed: u64,
 }
 
 impl World {
-    pub fn new(seed: u64, told: bool) -> Self {
-        let mut chance = Chance::new(seed);
-        let count = if chance.percent(75) { 3 } else { 5 };
-        let durability = if chance.percent(80) {
+    pub fn new(seed: u64, verbose: bool) -> Self {
+        let mut random = Random::new(seed);
+        let count = if random.percent(75) { 3 } else { 5 };
+        let durability = if random.percent(80) {
             Durability::Quorum
         } else {
             Durability::Async
@@ -142,7 +142,7 @@ impl World {
         let members: Vec<Member> = (0..count)
             .map(|ordinal| {
                 let id = MemberId { ordinal, volume: 1 };
-                let fast = i64::try_from(chance.between(0, 20_000)).unwrap() - 10_000;
+                let fast = i64::try_from(random.between(0, 20_000)).unwrap() - 10_000;
                 Member {
                     id,
                     disk: if ordinal == 0 {
@@ -157,12 +157,12 @@ impl World {
                     deadline: 0,
                     paused_until: 0,
                     frozen_until: 0,
-                    unguarded: false,
-                    clock: (fast, chance.between(0, 100_000)),
+                    unsupervised: false,
+                    clock: (fast, random.between(0, 100_000)),
                     ordered: 0,
-                    obeys_at: 0,
+                    applies_at: 0,
                     wakes_at: 0,
-                    looks_at: 0,
+                    checks_at: 0,
                 }
             })
             .collect();
@@ -178,18 +178,18 @@ impl World {
             now: 0,
             cold_start: 0,
             faults_until: FAULTS_UNTIL,
-            // A copy that nobody else can replace is rebuilt after 40 leases only.
+            // Without an up-to-date quorum, a diverged copy is rebuilt only after 40 leases.
             time_to_heal: 60 * LEASE,
-            chance,
+            random,
             members,
             cut: BTreeSet::new(),
             view,
-            laws: Laws::default(),
+            invariants: Invariants::default(),
             events: BinaryHeap::new(),
             pending: Slab::new(),
-            counted: 0,
+            sequence: 0,
             writes: 0,
-            told,
+            verbose,
         };
         for member in 0..world.members.len() {
             world.after(0, Event::Start { member });
@@ -200,34 +200,36 @@ impl World {
         world
     }
 
-    pub fn tell(&self, what: impl FnOnce() -> String) {
-        if self.told {
-            println!("{:>6} {}", self.now, what());
+    pub fn trace(&self, message: impl FnOnce() -> String) {
+        if self.verbose {
+            println!("{:>6} {}", self.now, message());
         }
     }
 
-    pub fn after(&mut self, pause: Millis, event: Event) {
-        self.counted += 1;
+    pub fn after(&mut self, delay: Millis, event: Event) {
+        self.sequence += 1;
         let place = self.pending.insert(event);
         self.events
-            .push(Reverse((self.now + pause, self.counted, place)));
+            .push(Reverse((self.now + delay, self.sequence, place)));
     }
 
-    /// Runs until all faults are over and everything is well again.
-    pub fn live(mut self) -> Life {
+    /// Runs until fault injection has ended and the group has converged.
+    pub fn run(mut self) -> RunStats {
         loop {
             self.advance();
             if self.now > self.faults_until
-                && self.laws.all_is_well(self.now, &self.members, &self.view)
+                && self
+                    .invariants
+                    .has_converged(self.now, &self.members, &self.view)
             {
-                return Life {
-                    elections: self.laws.elections(),
-                    confirmed: self.laws.confirmed(),
+                return RunStats {
+                    elections: self.invariants.elections(),
+                    confirmed: self.invariants.confirmed(),
                 };
             }
             assert!(
                 self.now < self.faults_until + self.time_to_heal,
-                "not well again: {}",
+                "the group did not converge: {}",
                 state(self.now, &self.members)
             );
         }
@@ -238,14 +240,14 @@ impl World {
         let Reverse((at, _, place)) = self.events.pop().unwrap();
         self.now = at;
         let event = self.pending.remove(place);
-        self.happen(event);
-        self.laws.check(self.now, &self.members);
+        self.handle(event);
+        self.invariants.check(self.now, &self.members);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Deliver { to, from, message } => {
-                self.tell(|| format!("{to} hears from {}: {message:?}", from.ordinal));
+                self.trace(|| format!("{to} receives from {}: {message:?}", from.ordinal));
                 self.step(to, Input::Message { from, message });
             }
             Event::Confirm {
@@ -257,7 +259,7 @@ impl World {
                 let member = &mut self.members[to];
                 if member.database.process == process {
                     member.database.confirm(from, length);
-                    self.answer_clients(to);
+                    self.commit_writes(to);
                 }
             }
             Event::Wake { member, boot } => {
@@ -265,19 +267,19 @@ impl World {
                     self.step(member, Input::Tick);
                 }
             }
-            Event::Obey {
+            Event::ApplyOrder {
                 member,
                 boot,
                 number,
                 order,
-            } => self.obey(member, boot, number, &order),
+            } => self.apply_order(member, boot, number, &order),
             Event::EngineStarts { member, boot } => self.start_engine(member, boot),
-            Event::KeeperLooks { member } => self.keep(member),
+            Event::CheckDeadline { member } => self.enforce_deadline(member),
             Event::Start { member } => self.start(member),
             Event::Replicate { member } => self.replicate(member),
             Event::Write => self.write(),
             Event::Stress(stress) => self.stress(stress),
-            Event::Look { member, generation } => {
+            Event::DeliverView { member, generation } => {
                 if self.view.generation == generation {
                     let view = self.view.clone();
                     self.step(member, Input::View(view));
@@ -288,17 +290,17 @@ impl World {
         }
     }
 
-    /// Lets a member act, unless it does not run; then it does so later.
+    /// Passes an input to a member. The step is deferred while the member is paused or frozen.
     pub fn step(&mut self, index: usize, input: Input) {
         let member = &mut self.members[index];
         let asleep = member.paused_until.max(member.frozen_until);
         if self.now < asleep {
-            let pause = asleep - self.now;
+            let delay = asleep - self.now;
             let boot = member.boot;
             return match input {
                 Input::Message { from, message } => {
                     self.after(
-                        pause,
+                        delay,
                         Event::Deliver {
                             to: index,
                             from,
@@ -309,8 +311,8 @@ impl World {
                 Input::View(view) => {
                     let generation = view.generation;
                     self.after(
-                        pause,
-                        Event::Look {
+                        delay,
+                        Event::DeliverView {
                             member: index,
                             generation,
                         },
@@ -319,7 +321,7 @@ impl World {
                 _ => {
                     member.wakes_at = asleep;
                     self.after(
-                        pause,
+                        delay,
                         Event::Wake {
                             member: index,
                             boot,
@@ -335,7 +337,7 @@ impl World {
         let Some(participant) = &mut member.participant else {
             return;
         };
-        // Whatever woke it, it knows how its engine is.
+        // Every input is preceded by the current engine status.
         let mut effects = participant.step(Input::Engine(member.database.report()), time);
         let more = participant.step(input, time);
         effects.store |= more.store;
@@ -343,14 +345,14 @@ impl World {
         if effects.store && member.slow_disk.latency > 0 {
             return self.begin_write(index, effects);
         }
-        self.carry_out(index, effects);
+        self.apply_effects(index, effects);
     }
 
-    pub fn carry_out(&mut self, index: usize, effects: Effects) {
-        let lawful = self.now < self.faults_until;
+    pub fn apply_effects(&mut self, index: usize, effects: Effects) {
+        let faulty = self.now < self.faults_until;
         if effects.store {
-            if lawful && self.chance.percent(1) {
-                self.tell(|| format!("{index} crashes before it stores"));
+            if faulty && self.random.percent(1) {
+                self.trace(|| format!("{index} crashes before it stores"));
                 return self.crash(index);
             }
             let stored = self.members[index]
@@ -359,33 +361,33 @@ impl World {
                 .unwrap()
                 .stored()
                 .clone();
-            self.laws
+            self.invariants
                 .stored(self.members[index].id, &self.members[index].disk, &stored);
             self.members[index].disk = stored;
-            if lawful && self.chance.percent(1) {
-                self.tell(|| format!("{index} crashes after it stored"));
+            if faulty && self.random.percent(1) {
+                self.trace(|| format!("{index} crashes after it stored"));
                 return self.crash(index);
             }
         }
         // Messages wait for the disk.
-        let slowest = if lawful && self.chance.percent(3) {
+        let slowest = if faulty && self.random.percent(3) {
             400
         } else {
             10
         };
-        let stores = if effects.store {
-            self.chance.between(1, slowest)
+        let disk_delay = if effects.store {
+            self.random.between(1, slowest)
         } else {
             0
         };
         for (to, message) in effects.messages {
-            self.send(index, to, &message, stores);
+            self.send(index, to, &message, disk_delay);
         }
-        self.expect_next(index);
+        self.schedule_next(index);
     }
 
-    /// What the member has to do by itself, and what its engine has to become.
-    fn expect_next(&mut self, index: usize) {
+    /// Schedules the member's next tick, its next deadline check and any new engine order.
+    fn schedule_next(&mut self, index: usize) {
         let now = self.now;
         let member = &mut self.members[index];
         let participant = member.participant.as_ref().unwrap();
@@ -396,11 +398,11 @@ impl World {
         member.ordered = number;
         member.deadline = deadline;
         let clock = member.time(now);
-        // By clocks that differ by a hundredth, a millisecond more is enough.
+        // Allow 1% for clock drift and one millisecond for rounding.
         let until = |at: Millis| at.saturating_sub(clock).saturating_mul(101) / 100 + 1;
-        if deadline != Millis::MAX && deadline > clock && member.looks_at <= now {
-            member.looks_at = now + until(deadline);
-            self.after(until(deadline), Event::KeeperLooks { member: index });
+        if deadline != Millis::MAX && deadline > clock && member.checks_at <= now {
+            member.checks_at = now + until(deadline);
+            self.after(until(deadline), Event::CheckDeadline { member: index });
         }
         let member = &mut self.members[index];
         if wake_at != Millis::MAX && member.wakes_at != now + until(wake_at) {
@@ -414,15 +416,15 @@ impl World {
             );
         }
         if new {
-            self.tell(|| format!("{index} is ordered to {order:?}"));
-            // One after the other, as long as each takes.
-            let takes = self.chance.between(1, 40);
+            self.trace(|| format!("{index} is ordered to {order:?}"));
+            // Orders are applied sequentially, and each takes a random time.
+            let takes = self.random.between(1, 40);
             let member = &mut self.members[index];
-            member.obeys_at = member.obeys_at.max(now) + takes;
-            let pause = member.obeys_at - now;
+            member.applies_at = member.applies_at.max(now) + takes;
+            let delay = member.applies_at - now;
             self.after(
-                pause,
-                Event::Obey {
+                delay,
+                Event::ApplyOrder {
                     member: index,
                     boot,
                     number,
@@ -445,22 +447,22 @@ impl World {
         member.participant = Some(started);
         member.ordered = 0;
         let boot = member.boot;
-        self.tell(|| format!("{index} starts"));
-        let pause = self.chance.between(20, 400);
+        self.trace(|| format!("{index} starts"));
+        let delay = self.random.between(20, 400);
         self.after(
-            pause,
+            delay,
             Event::EngineStarts {
                 member: index,
                 boot,
             },
         );
-        self.look(index);
+        self.send_view(index);
     }
 
-    /// The operator tells a member who shall vote, sooner or later.
-    pub fn look(&mut self, member: usize) {
-        let (pause, generation) = (self.chance.between(1, 1_000), self.view.generation);
-        self.after(pause, Event::Look { member, generation });
+    /// Delivers the operator's view to a member after a random delay.
+    pub fn send_view(&mut self, member: usize) {
+        let (delay, generation) = (self.random.between(1, 1_000), self.view.generation);
+        self.after(delay, Event::DeliverView { member, generation });
     }
 
     pub fn crash(&mut self, index: usize) {
@@ -469,11 +471,11 @@ impl World {
         member.slow_disk.write = None;
         member.boot += 1;
         member.deadline = 0;
-        member.unguarded = false;
-        member.obeys_at = 0;
+        member.unsupervised = false;
+        member.applies_at = 0;
         member.database.die();
-        let longest = if self.chance.percent(50) { 100 } else { 4_000 };
-        let pause = self.chance.between(20, longest);
-        self.after(pause, Event::Start { member: index });
+        let longest = if self.random.percent(50) { 100 } else { 4_000 };
+        let delay = self.random.between(20, longest);
+        self.after(delay, Event::Start { member: index });
     }
 }

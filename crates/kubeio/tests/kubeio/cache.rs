@@ -1,4 +1,4 @@
-//! One object that cannot be read stops neither the list nor the watch of the others.
+//! An object that cannot be decoded must not stop a list or a watch.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use kube::Api;
 use kube::runtime::watcher::Config;
 use serde_json::{Value, json};
 
-/// Deeper than a parser of JSON goes that calls itself.
+/// Returns JSON that is nested beyond the limit of a recursive parser.
 fn deep() -> Value {
     (0..1000).fold(json!({}), |inner, _| json!({"f:a": inner}))
 }
@@ -37,14 +37,14 @@ async fn deeply_nested_objects_stop_neither_list_nor_watch() {
         object("c", &json!({})),
     ]);
     let cache = Cache::<ConfigMap>::new(Rules::whole(Grouping::Own));
-    let kept = cache::keep(
+    let watcher = cache::keep(
         Api::all(server.client()),
         String::new(),
         Config::default(),
         cache.clone(),
         |_| {},
     );
-    tokio::spawn(kept);
+    tokio::spawn(watcher);
     let names = async || {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let keys = cache.keys().into_iter().map(|key: Key| key.name);

@@ -1,4 +1,4 @@
-//! Requests that hang end by themselves.
+//! Hung requests time out.
 
 use backlot_kubeio::deadline::{ANSWER, WATCH_SILENCE, with_deadlines};
 use backlot_testkit::api_server::ApiServer;

@@ -1,10 +1,10 @@
-//! Leadership: one replica leads, its epoch rises with each change of hands, and an idle leader
-//! writes nothing.
+//! Leader election: one replica leads, each leader change raises the epoch, and an idle leader
+//! makes no writes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use backlot_kubeio::leadership::{CONFIRMED, Leadership, SeenEpoch};
+use backlot_kubeio::leadership::{CONFIRM_DEADLINE, Leadership, SeenEpoch};
 use backlot_testkit::api_server::{ApiServer, Connection};
 use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -15,11 +15,10 @@ use tokio::task::JoinHandle;
 
 /// Name of the Lease.
 const NAME: &str = "backlot-operator";
-/// Turns of the other tasks in each half of a simulated second; enough for an exchange over
-/// loopback.
-const TURNS: usize = 50;
+/// Yields to other tasks per simulated half second. Enough for one exchange over loopback.
+const YIELDS: usize = 50;
 
-/// An operator replica that takes part.
+/// An operator replica that participates in leader election.
 struct Replica {
     leadership: Arc<Leadership>,
     connection: Connection,
@@ -28,15 +27,15 @@ struct Replica {
 }
 
 impl Replica {
-    /// A replica that nobody can ask.
+    /// Starts a replica that does not respond to probes.
     fn start(server: &ApiServer, pod: &str, address: &str) -> Self {
         let connection = server.connect();
         let leases = Api::namespaced(connection.client(), "default");
         let seen = SeenEpoch::default();
         let leadership = Leadership::new(leases, NAME, pod, address.to_owned(), seen.clone());
         let leadership = Arc::new(leadership.unwrap());
-        let takes_part = Arc::clone(&leadership);
-        let task = tokio::spawn(async move { takes_part.run().await });
+        let candidate = Arc::clone(&leadership);
+        let task = tokio::spawn(async move { candidate.run().await });
         Self {
             leadership,
             connection,
@@ -45,33 +44,33 @@ impl Replica {
         }
     }
 
-    /// A replica that answers others, for as long as the second value's task lives.
+    /// Starts a replica that responds to probes while the returned task runs.
     async fn reachable(server: &ApiServer, pod: &str) -> (Self, JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let replica = Self::start(server, pod, &address);
         let leadership = Arc::clone(&replica.leadership);
-        let door = answer(listener, move |challenge| leadership.prove(challenge));
-        (replica, door)
+        let endpoint = serve_probes(listener, move |challenge| leadership.prove(challenge));
+        (replica, endpoint)
     }
 
     fn leads(&self) -> Option<u64> {
         self.leadership.epoch()
     }
 
-    /// From now on every request about the Lease goes wrong like this.
-    fn lose_leases(&self, how: Fault) {
+    /// Injects `fault` into all further Lease requests.
+    fn fail_lease_requests(&self, fault: Fault) {
         let leases = When::Matching {
             method: None,
             path: "/leases".to_owned(),
             times: 1_000_000,
         };
-        self.connection.inject(leases, how);
+        self.connection.inject(leases, fault);
     }
 }
 
-/// Answers `GET /leader/CHALLENGE` with what `prove` says.
-fn answer(
+/// Serves `GET /leader/CHALLENGE` with the output of `prove`.
+fn serve_probes(
     listener: TcpListener,
     prove: impl Fn(&str) -> Option<String> + Send + 'static,
 ) -> JoinHandle<()> {
@@ -94,12 +93,12 @@ fn holder(server: &ApiServer) -> String {
     lease.spec.unwrap().holder_identity.unwrap()
 }
 
-/// Lets simulated seconds pass without starving the real sockets: the runtime is never idle, so
-/// that only this moves the clock.
+/// Advances simulated time without starving the real sockets. The runtime is never idle, so only
+/// this function moves the clock.
 async fn seconds(count: usize) {
     for _ in 0..2 * count {
         tokio::time::advance(Duration::from_millis(500)).await;
-        for turn in 0..TURNS {
+        for turn in 0..YIELDS {
             tokio::task::yield_now().await;
             if turn % 10 == 0 {
                 std::thread::sleep(Duration::from_micros(100));
@@ -118,19 +117,19 @@ async fn the_first_replica_takes_the_lease_and_writes_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_follows_while_the_leader_answers_and_takes_over_after_its_silence() {
+async fn a_standby_takes_over_only_after_probes_keep_failing() {
     let server = ApiServer::new();
-    let (first, door) = Replica::reachable(&server, "a").await;
+    let (first, endpoint) = Replica::reachable(&server, "a").await;
     seconds(5).await;
-    let (second, _door) = Replica::reachable(&server, "b").await;
+    let (second, _endpoint) = Replica::reachable(&server, "b").await;
     seconds(40).await;
     let epoch = first.leads();
     assert!(epoch.is_some());
     assert_eq!(second.leads(), None);
     assert_eq!(second.connection.writes(), vec![]);
-    door.abort();
+    endpoint.abort();
     seconds(3).await;
-    assert_eq!(second.leads(), None, "a short silence deposes nobody");
+    assert_eq!(second.leads(), None, "took over after a short outage");
     seconds(25).await;
     assert!(second.leads() > epoch);
     // The former leader was only cut off from the standby: it sees the new holder at its next read.
@@ -139,7 +138,7 @@ async fn a_standby_follows_while_the_leader_answers_and_takes_over_after_its_sil
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deposed_leader_that_does_not_reach_the_new_one_waits_for_its_silence_too() {
+async fn a_deposed_leader_also_waits_for_the_takeover_delay() {
     let server = ApiServer::new();
     let first = Replica::start(&server, "a", "127.0.0.1:1");
     seconds(2).await;
@@ -156,7 +155,7 @@ async fn a_deposed_leader_that_does_not_reach_the_new_one_waits_for_its_silence_
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_do_not_reach_each_other_do_not_take_turns_for_ever() {
+async fn partitioned_replicas_back_off_from_deposing_each_other() {
     let server = ApiServer::new();
     let first = Replica::start(&server, "a", "127.0.0.1:1");
     let second = Replica::start(&server, "b", "127.0.0.1:2");
@@ -166,22 +165,22 @@ async fn replicas_that_do_not_reach_each_other_do_not_take_turns_for_ever() {
     let late = first.connection.writes().len() + second.connection.writes().len() - early;
     assert!(
         late <= early / 2 && early > 2,
-        "{early} changes of hands in two minutes, then {late} in four"
+        "{early} leader changes in two minutes, then {late} in four"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_at_the_leaders_address_is_not_believed() {
+async fn an_impostor_at_the_leaders_address_fails_the_probe() {
     let server = ApiServer::new();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let first = Replica::start(&server, "a", &address);
     seconds(2).await;
     let epoch = first.leads();
-    // It has heard an answer of the leader, and repeats it with the leader's name.
-    let heard = first.leadership.prove("heard").unwrap();
+    // The impostor replays a captured response together with the leader's name.
+    let captured = first.leadership.prove("heard").unwrap();
     let name = holder(&server);
-    let _stranger = answer(listener, move |_| Some(format!("{name}\n{heard}")));
+    let _impostor = serve_probes(listener, move |_| Some(format!("{name}\n{captured}")));
     first.task.abort();
     let second = Replica::start(&server, "b", "127.0.0.1:2");
     seconds(30).await;
@@ -189,9 +188,9 @@ async fn a_stranger_at_the_leaders_address_is_not_believed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_released_lease_is_taken_without_waiting_for_silence() {
+async fn a_released_lease_is_acquired_without_delay() {
     let server = ApiServer::new();
-    let (first, _door) = Replica::reachable(&server, "a").await;
+    let (first, _endpoint) = Replica::reachable(&server, "a").await;
     seconds(2).await;
     let epoch = first.leads();
     let second = Replica::start(&server, "b", "127.0.0.1:2");
@@ -231,9 +230,9 @@ async fn a_leader_that_cannot_read_the_lease_pauses_and_goes_on_in_the_same_epoc
     seconds(2).await;
     let epoch = first.leads();
     assert!(epoch.is_some());
-    first.lose_leases(Fault::Unavailable);
+    first.fail_lease_requests(Fault::Unavailable);
     seconds(6).await;
-    assert_eq!(first.leads(), epoch, "one failed read deposes nobody");
+    assert_eq!(first.leads(), epoch, "stepped down after one failed read");
     seconds(20).await;
     assert_eq!(first.leads(), None);
     first.connection.heal();
@@ -242,7 +241,7 @@ async fn a_leader_that_cannot_read_the_lease_pauses_and_goes_on_in_the_same_epoc
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lease_is_made_again_with_a_higher_epoch() {
+async fn a_deleted_lease_is_recreated_with_a_higher_epoch() {
     let server = ApiServer::new();
     let first = Replica::start(&server, "a", "127.0.0.1:1");
     seconds(2).await;
@@ -255,18 +254,18 @@ async fn a_lost_lease_is_made_again_with_a_higher_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_that_take_over_at_once_one_leads() {
+async fn only_one_of_two_concurrent_takeovers_succeeds() {
     let server = ApiServer::new();
     let gone = Replica::start(&server, "a", "127.0.0.1:1");
     seconds(2).await;
     gone.task.abort();
-    let (b, _door_b) = Replica::reachable(&server, "b").await;
-    let (c, _door_c) = Replica::reachable(&server, "c").await;
+    let (b, _endpoint_b) = Replica::reachable(&server, "b").await;
+    let (c, _endpoint_c) = Replica::reachable(&server, "c").await;
     let replicas = [b, c];
     for _ in 0..40 {
         seconds(1).await;
         let leaders = replicas.iter().filter_map(Replica::leads).count();
-        assert!(leaders < 2, "two lead at the same time");
+        assert!(leaders < 2, "two replicas lead at the same time");
     }
     assert_eq!(replicas.iter().filter_map(Replica::leads).count(), 1);
     let writes: usize = replicas
@@ -286,22 +285,22 @@ async fn of_two_that_take_over_at_once_one_leads() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_lives_but_is_cut_off_from_the_api_server_is_replaced() {
     let server = ApiServer::new();
-    let (first, _door) = Replica::reachable(&server, "a").await;
+    let (first, _endpoint) = Replica::reachable(&server, "a").await;
     seconds(5).await;
-    let (second, _other_door) = Replica::reachable(&server, "b").await;
+    let (second, _other_endpoint) = Replica::reachable(&server, "b").await;
     seconds(10).await;
     let epoch = first.leads();
     assert!(epoch.is_some());
-    first.lose_leases(Fault::Unavailable);
+    first.fail_lease_requests(Fault::Unavailable);
     let mut waited = 0;
     while second.leads().is_none() {
         seconds(1).await;
         waited += 1;
         assert!(
             first.leads().is_none() || second.leads().is_none(),
-            "two that hear each other never lead at the same time"
+            "replicas that can reach each other must not both lead"
         );
-        assert!(waited <= 35, "nobody leads");
+        assert!(waited <= 35, "the standby did not take over");
     }
     assert!(second.leads() > epoch);
     first.connection.heal();
@@ -316,19 +315,22 @@ async fn a_leader_whose_reads_hang_stops_before_long_when_another_leads() {
     seconds(5).await;
     let second = Replica::start(&server, "b", "127.0.0.1:2");
     seconds(2).await;
-    first.lose_leases(Fault::Hang);
-    let mut together = 0;
+    first.fail_lease_requests(Fault::Hang);
+    let mut overlap = 0;
     for _ in 0..120 {
         seconds(1).await;
-        together += u64::from(first.leads().is_some() && second.leads().is_some());
+        overlap += u64::from(first.leads().is_some() && second.leads().is_some());
     }
-    assert!(together <= CONFIRMED.as_secs(), "{together} s side by side");
+    assert!(
+        overlap <= CONFIRM_DEADLINE.as_secs(),
+        "{overlap} s of overlap"
+    );
     assert_eq!(first.leads(), None);
     assert!(second.leads().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_epoch_that_members_know_already_is_overtaken_unless_it_is_absurd() {
+async fn the_leader_exceeds_a_reported_epoch_unless_it_is_implausible() {
     let server = ApiServer::new();
     let first = Replica::start(&server, "a", "127.0.0.1:1");
     seconds(2).await;
@@ -344,13 +346,13 @@ async fn an_epoch_that_members_know_already_is_overtaken_unless_it_is_absurd() {
     assert_eq!(
         first.leads(),
         Some(epoch + 2_000_001),
-        "a true one after it"
+        "a plausible epoch must still be accepted"
     );
     assert_eq!(first.connection.writes().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reports_ever_higher_epochs_causes_one_change_in_ten_minutes() {
+async fn reported_epochs_cause_at_most_one_increase_in_ten_minutes() {
     let server = ApiServer::new();
     let first = Replica::start(&server, "a", "127.0.0.1:1");
     seconds(2).await;

@@ -1,6 +1,6 @@
-//! Caches, deadlines and leadership against an API server in memory.
+//! Tests caches, deadlines and leader election against an in-memory API server.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cache;
 mod deadline;

@@ -1,7 +1,7 @@
-//! What a manifest must fulfil beyond its types (SPEC §3). Pure; the conformance kit and the
-//! operator use the same check.
+//! Manifest validation beyond what the types enforce (SPEC.md §3). The conformance kit and the
+//! operator share these checks, which perform no IO.
 
-mod doors;
+mod features;
 
 use std::collections::BTreeSet;
 
@@ -13,40 +13,40 @@ use crate::manifest::{
 };
 use crate::verb::{EngineState, Verb};
 
-/// A rule that a manifest breaks; the text names the field, the value and the remedy.
+/// A manifest validation error. The message names the field, the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct ManifestError {
     /// Path of the field, e.g. `ports[1].name`.
     pub field: String,
-    /// What is wrong and what would be right.
+    /// The problem and how to fix it.
     pub problem: String,
 }
 
 impl Manifest {
-    /// Every rule that this manifest breaks, in the order of its fields.
+    /// Validates the manifest and returns all errors. An empty list means that it is valid.
     pub fn check(&self) -> Vec<ManifestError> {
         let mut errors = Errors::default();
         if !crate::supports(&self.standard) {
-            let ours = crate::STANDARD;
+            let implemented = crate::STANDARD;
             errors.add(
                 "standard",
                 format!(
-                    "`{}` is not supported; this build speaks {ours}",
+                    "`{}` is not supported; this build implements {implemented}",
                     self.standard
                 ),
             );
         }
         errors.name("engine", &self.engine);
         if self.version.is_empty() {
-            errors.add("version", "is empty; give the engine's version");
+            errors.add("version", "is empty; specify the engine's version");
         }
         self.check_components(&mut errors);
-        self.check_founding(&mut errors);
+        self.check_bootstrap(&mut errors);
         self.check_ports(&mut errors);
         self.check_volumes(&mut errors);
         self.check_binding(&mut errors);
-        self.check_doors(&mut errors);
+        self.check_features(&mut errors);
         self.check_backup(&mut errors);
         self.check_changes(&mut errors);
         for (index, secret) in self.secrets.iter().enumerate() {
@@ -68,7 +68,7 @@ impl Manifest {
             }
         }
         if self.stop.sequence.is_empty() {
-            errors.add("stop.sequence", "is empty; give at least one signal");
+            errors.add("stop.sequence", "is empty; specify at least one signal");
         }
         if self.poll.seconds == 0 {
             errors.add("poll.seconds", "must be at least 1");
@@ -94,15 +94,15 @@ impl Manifest {
         for (index, range) in self.upgrade.ranges.iter().enumerate() {
             let field = |name: &str| format!("upgrade.ranges[{index}].{name}");
             if numbers(&range.from).is_none() {
-                errors.add(field("from"), "is no release line; give one like \"4.0\"");
+                errors.add(field("from"), "must be a release line, such as \"4.0\"");
             }
             if range.point_of_no_return != PointOfNoReturn::None && range.why.is_empty() {
-                errors.add(field("why"), "is empty; say what cannot be undone");
+                errors.add(field("why"), "is empty; describe what cannot be undone");
             }
         }
         for name in &self.upgrade.order {
             if self.component(name).is_none() {
-                errors.add("upgrade.order", format!("`{name}` is no component"));
+                errors.add("upgrade.order", format!("`{name}` is not a component"));
             }
         }
         for (index, task) in self.maintenance.iter().enumerate() {
@@ -114,7 +114,7 @@ impl Manifest {
         if self.components.is_empty() {
             errors.add(
                 "components",
-                "is empty; leave it out for a single component `data`",
+                "is empty; omit it for a single component `data`",
             );
         } else if self
             .components
@@ -123,11 +123,11 @@ impl Manifest {
         {
             errors.add(
                 "components",
-                "has none with `members.min` of at least 1, so a cluster could have no \
-                 member at all",
+                "must include a component with `members.min` of at least 1; otherwise a cluster \
+                 could have no members",
             );
         }
-        errors.unique(
+        errors.check_unique(
             "components",
             self.components
                 .iter()
@@ -147,7 +147,7 @@ impl Manifest {
             if count.odd && (is_even(count.min) || is_even(count.default)) {
                 errors.add(
                     format!("{field}.members"),
-                    "is odd, but min or default is even",
+                    "sets `odd`, but `min` or `default` is even",
                 );
             }
             let before = &self.components[..index];
@@ -158,24 +158,21 @@ impl Manifest {
             {
                 errors.add(
                     format!("{field}.joins"),
-                    format!("`{joined}` is no component that stands before this one"),
+                    format!("`{joined}` must be a component listed before this one"),
                 );
             }
-            // Numbers name members to the engine: those of one cluster must differ.
+            // The engine identifies members by numeric ID, so IDs must be unique in its cluster.
             let ids = self.ids(&component.name);
-            let shares = |other: &&Component| {
+            let overlaps = |other: &&Component| {
                 let others = self.ids(&other.name);
                 ids.min <= others.max && others.min <= ids.max
             };
-            let is_of_same =
+            let is_same_cluster =
                 |other: &&Component| self.top(&other.name) == self.top(&component.name);
-            if let Some(other) = before.iter().filter(is_of_same).find(shares) {
+            if let Some(other) = before.iter().filter(is_same_cluster).find(overlaps) {
                 errors.add(
                     format!("{field}.ids"),
-                    format!(
-                        "overlap those of `{}`; give each a range of its own",
-                        other.name
-                    ),
+                    format!("overlap those of `{}`; use disjoint ranges", other.name),
                 );
             }
             if component.leader != Leadership::None && self.elections == Elections::None {
@@ -197,19 +194,20 @@ impl Manifest {
                 if self.component(dependency).is_none() {
                     errors.add(
                         format!("{field}.dependsOn"),
-                        format!("`{dependency}` is no component of this manifest"),
+                        format!("`{dependency}` is not a component of this manifest"),
                     );
                 }
             }
         }
     }
 
-    /// Members that start beside the founder meet an engine that runs.
-    fn check_founding(&self, errors: &mut Errors) {
+    /// Checks the requirements of `membership.founding: together`, where the other members start in
+    /// parallel with the bootstrap member and need its engine to be running.
+    fn check_bootstrap(&self, errors: &mut Errors) {
         if self.membership.founding == Founding::Alone {
             return;
         }
-        let needs = [
+        let requirements = [
             (
                 self.membership.start == StartOrder::Parallel,
                 "`membership.start: parallel`",
@@ -222,23 +220,23 @@ impl Manifest {
                 self.rule(Verb::Found).engine == EngineState::Running,
                 "`verbs.found.engine: running`",
             ),
-            // It waits for members whose images may still be on their way.
+            // `found` waits for members that may still be pulling their image.
             (self.rule(Verb::Found).long, "`verbs.found.long: true`"),
             (
                 self.elections != Elections::Agent,
-                "an engine that elects its leader itself, or has none",
+                "`elections: engine` or `elections: none`",
             ),
         ];
-        for (_, need) in needs.iter().filter(|(is_met, _)| !is_met) {
+        for (_, requirement) in requirements.iter().filter(|(is_met, _)| !is_met) {
             errors.add(
                 "membership.founding",
-                format!("is `together`, which needs {need}"),
+                format!("is `together`, which needs {requirement}"),
             );
         }
     }
 
     fn check_ports(&self, errors: &mut Errors) {
-        errors.unique("ports", self.ports.iter().map(|port| port.name.as_str()));
+        errors.check_unique("ports", self.ports.iter().map(|port| port.name.as_str()));
         for (index, port) in self.ports.iter().enumerate() {
             errors.name(&format!("ports[{index}].name"), &port.name);
             if port.name.len() > 15 {
@@ -251,7 +249,7 @@ impl Manifest {
                 errors.add(
                     format!("ports[{index}].port"),
                     format!(
-                        "`{}` is not free; use 1 to 65535 but 7443 and 7444",
+                        "`{}` is reserved; use 1 to 65535, except 7443 and 7444",
                         port.port
                     ),
                 );
@@ -260,7 +258,7 @@ impl Manifest {
     }
 
     fn check_volumes(&self, errors: &mut Errors) {
-        errors.unique(
+        errors.check_unique(
             "volumes",
             self.volumes.iter().map(|volume| volume.name.as_str()),
         );
@@ -302,10 +300,7 @@ impl Manifest {
             errors.add("backup", "needs `standard` 0.3 or later");
         }
         if backup.methods.is_empty() {
-            errors.add(
-                "backup.methods",
-                "is empty; give one, or leave `backup` out",
-            );
+            errors.add("backup.methods", "is empty; add a method or omit `backup`");
         }
         for (index, method) in backup.methods.iter().enumerate() {
             errors.name(&format!("backup.methods[{index}].name"), &method.name);
@@ -319,7 +314,10 @@ impl Manifest {
         }
         let mut scopes = backup.methods.iter().map(|method| method.scope);
         if !is_running && scopes.any(|scope| scope == crate::backup::Scope::Member) {
-            errors.add("backup.restorePhase", "must be `running` for sets");
+            errors.add(
+                "backup.restorePhase",
+                "must be `running` with `scope: member`",
+            );
         }
         if is_running && (backup.spool.is_some() || backup.volume_snapshots) {
             errors.add(
@@ -328,8 +326,9 @@ impl Manifest {
             );
         }
         let has_leader = |it: &Component| it.leader == Leadership::One;
-        let is_whole = self.volumes.len() == 1 && self.components.iter().all(has_leader);
-        if backup.volume_snapshots && !is_whole {
+        let has_all_data_on_one_volume =
+            self.volumes.len() == 1 && self.components.iter().all(has_leader);
+        if backup.volume_snapshots && !has_all_data_on_one_volume {
             errors.add("backup.volumeSnapshots", "needs one leader and one volume");
         }
         if backup
@@ -342,16 +341,16 @@ impl Manifest {
                 "must be segment names with 1 to 16 `#` and at most 16 `@`",
             );
         }
-        // The agent removes it, with all that is inside.
-        let is_own = |path: &&String| {
+        // The agent deletes the spool recursively, so it must be a dedicated directory.
+        let is_dedicated = |path: &&String| {
             let mut volumes = self.volumes.iter();
             let name = volumes.find_map(|it| path.strip_prefix(&it.path)?.strip_prefix('/'));
             name.is_some_and(crate::backup::is_segment_name)
         };
-        if let Some(path) = backup.spool.as_ref().filter(|path| !is_own(path)) {
+        if let Some(path) = backup.spool.as_ref().filter(|path| !is_dedicated(path)) {
             errors.add(
                 "backup.spool",
-                format!("`{path}` must be a directory of its own at the root of a volume"),
+                format!("`{path}` must be a dedicated directory at the root of a volume"),
             );
         }
     }
@@ -364,20 +363,17 @@ impl Manifest {
         {
             errors.add(
                 "binding.component",
-                format!("`{bound}` is no component that every cluster has"),
+                format!("`{bound}` must be a component with `members.min` of at least 1"),
             );
         }
         let port = &self.binding.port;
         match self.client_port().map(|port| port.purpose) {
-            None => errors.add(
-                "binding.port",
-                format!("`{port}` names no port of this manifest"),
-            ),
+            None => errors.add("binding.port", format!("`{port}` is not listed in `ports`")),
             Some(PortPurpose::Client) => {}
-            // Applications reach ports of this purpose only.
+            // Applications can reach only client ports.
             Some(_) => errors.add(
                 "binding.port",
-                format!("`{port}` is not for applications; give it `purpose: client`"),
+                format!("`{port}` is not a client port; set `purpose: client`"),
             ),
         }
         if let Some(secret) = &self.binding.password_secret
@@ -385,10 +381,10 @@ impl Manifest {
         {
             errors.add(
                 "binding.passwordSecret",
-                format!("`{secret}` names no secret of this manifest"),
+                format!("`{secret}` is not listed in `secrets`"),
             );
         }
-        // Before 0.2 such a word was text, and an image that has one goes on as it is.
+        // Before 0.2, unknown placeholders were literal text. Such images remain valid.
         if self.is_written_for("0.2") {
             self.check_placeholders(errors);
         }
@@ -411,13 +407,13 @@ impl Manifest {
                 let known = known.join("}, {");
                 errors.add(
                     &field,
-                    format!("`{{{word}}}` is no placeholder here; there are {{{known}}}"),
+                    format!("`{{{word}}}` is not a valid placeholder here; use {{{known}}}"),
                 );
             }
             if text.contains("{members}") && binding.member.is_none() {
                 errors.add(
                     &field,
-                    "`{members}` needs `binding.member`, which says what one member looks like",
+                    "`{members}` needs `binding.member`, the template for each member",
                 );
             }
         }
@@ -436,20 +432,21 @@ impl Errors {
     }
 
     fn name(&mut self, field: &str, name: &str) {
-        let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        let edges = name.starts_with(|c: char| c.is_ascii_lowercase()) && !name.ends_with('-');
-        if !edges || !name.chars().all(fits) || name.len() > 32 {
+        let is_valid_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let has_valid_ends =
+            name.starts_with(|c: char| c.is_ascii_lowercase()) && !name.ends_with('-');
+        if !has_valid_ends || !name.chars().all(is_valid_char) || name.len() > 32 {
             self.add(
                 field,
                 format!(
-                    "`{name}` must be 1 to 32 lower case letters, digits or dashes, starting \
+                    "`{name}` must be 1 to 32 lowercase letters, digits or dashes, starting \
                      with a letter"
                 ),
             );
         }
     }
 
-    fn unique<'a>(&mut self, field: &str, names: impl Iterator<Item = &'a str>) {
+    fn check_unique<'a>(&mut self, field: &str, names: impl Iterator<Item = &'a str>) {
         let mut seen = BTreeSet::new();
         for name in names {
             if !seen.insert(name) {

@@ -1,25 +1,27 @@
-//! Taking a cluster down: no process, mount, loop device, network namespace, control group or file
-//! of it is left.
+//! Removes all processes, mounts, loop devices, network namespaces, cgroups and files of a cluster.
 //!
-//! What is to go is found in the kernel by the cluster's names and not in a list of what was
-//! started, so it works after any crash.
+//! Resources are looked up in the kernel by name instead of in a stored list, so cleanup also works
+//! after a crash.
 
 use std::fs;
 
 use anyhow::{Context as _, Result, bail};
 
 use crate::layout::Layout;
-use crate::local::up::hold;
+use crate::local::up::lock_cluster;
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::slots::{Slot, check_name};
 use crate::machine::{mounts, network, shared};
 use crate::progress::{note, step};
 
 /// Removes the cluster and its data.
+///
+/// # Errors
+/// A resource cannot be removed, or a cluster of this name runs from a different cache.
 pub fn down(layout: &Layout) -> Result<()> {
     println!("Removing cluster {}", layout.name);
-    let lock = hold(layout)?;
-    let hierarchies = Hierarchies::of_this_machine()?;
+    let lock = lock_cluster(layout)?;
+    let hierarchies = Hierarchies::detect()?;
     check_name(layout)?;
     let slot = Slot::of(layout);
     step("processes", || hierarchies.kill(&layout.cgroup()))?;
@@ -29,7 +31,10 @@ pub fn down(layout: &Layout) -> Result<()> {
     step("network namespaces", || network::remove(layout, slot))?;
     step("control groups", || hierarchies.remove(&layout.cgroup()))?;
     step("files", || {
-        layout.nodes().iter().try_for_each(shared::forget)?;
+        layout
+            .nodes()
+            .iter()
+            .try_for_each(shared::remove_node_files)?;
         if layout.directory.exists() {
             fs::remove_dir_all(&layout.directory)
                 .with_context(|| format!("remove {}", layout.directory.display()))?;
@@ -44,59 +49,62 @@ pub fn down(layout: &Layout) -> Result<()> {
     }
     drop(lock);
     let _ = fs::remove_file(layout.directory.with_extension("lock"));
-    let rest = remains(layout)?;
-    if !rest.is_empty() {
+    let resources = leftover_resources(layout)?;
+    if !resources.is_empty() {
         bail!(
-            "this is left of cluster {}:\n{}",
+            "these resources of cluster {} could not be removed:\n{}",
             layout.name,
-            rest.join("\n")
+            resources.join("\n")
         );
     }
-    note("nothing is left");
+    note("all resources removed");
     Ok(())
 }
 
-/// What of the cluster is still on the machine, one line each.
-pub fn remains(layout: &Layout) -> Result<Vec<String>> {
-    let hierarchies = Hierarchies::of_this_machine()?;
-    let mut rest: Vec<String> = hierarchies
+/// Describes each resource of the cluster that still exists on the host.
+///
+/// # Errors
+/// The host's cgroups, mounts or loop devices cannot be listed.
+pub fn leftover_resources(layout: &Layout) -> Result<Vec<String>> {
+    let hierarchies = Hierarchies::detect()?;
+    let mut resources: Vec<String> = hierarchies
         .members(&layout.cgroup())
         .iter()
         .map(|pid| format!("process {pid}"))
         .collect();
-    rest.extend(
+    resources.extend(
         hierarchies
             .existing(&layout.cgroup())
             .iter()
             .map(|folder| format!("control group {}", folder.display())),
     );
-    rest.extend(
+    resources.extend(
         mounts::mounts_below(&layout.directory)?
             .iter()
             .map(|path| format!("mount {}", path.display())),
     );
-    rest.extend(
+    resources.extend(
         mounts::loops_below(&layout.directory)?
             .iter()
             .map(|device| format!("loop device {device}")),
     );
-    rest.extend(
+    resources.extend(
         network::existing(layout)
             .iter()
             .map(|name| format!("network namespace {name}")),
     );
     for node in layout.nodes() {
-        rest.extend(
-            shared::left_by(&node)
+        resources.extend(
+            shared::node_files(&node)
                 .iter()
                 .map(|path| format!("file {}", path.display())),
         );
     }
     if let Some(slot) = Slot::of(layout) {
-        rest.push(format!("network device {}", slot.device()));
+        resources.push(format!("network device {}", slot.device()));
     }
     if layout.directory.exists() {
-        rest.push(format!("folder {}", layout.directory.display()));
+        resources.push(format!("folder {}", layout.directory.display()));
     }
-    Ok(rest)
+    Ok(resources)
 }

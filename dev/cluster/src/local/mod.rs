@@ -1,4 +1,4 @@
-//! The commands on a cluster of our own.
+//! Commands for the local cluster, which this crate runs on the host.
 
 mod down;
 mod faults;
@@ -20,7 +20,10 @@ pub use down::down;
 pub use selftest::selftest;
 pub use up::up;
 
-/// Runs a command.
+/// Runs `command` on the local cluster.
+///
+/// # Errors
+/// The command names an unknown node or fails.
 pub fn run(layout: &Layout, command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Up(options) => up(layout, options),

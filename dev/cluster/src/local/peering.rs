@@ -1,7 +1,7 @@
-//! A line between two clusters, as between two data centres behind NAT: pods of each reach the other's API server and node
-//! ports, at the address by which the machine knows it.
+//! A simulated WAN link between two clusters, like two data centres behind NAT. Pods can reach the
+//! other cluster's API server and node ports at its host-facing address.
 //!
-//! Invariant: still nothing in a cluster opens a connection to the machine or beyond.
+//! Invariant: peering does not let a cluster open connections to the host or the internet.
 
 use std::time::Duration;
 
@@ -16,16 +16,22 @@ use crate::packages;
 use crate::process::run;
 use crate::programs::daemon::Daemon;
 
-/// What the line adds to the way there and back.
+/// The round-trip latency that the WAN link adds.
 pub const ROUND_TRIP: Duration = Duration::from_millis(30);
 
-/// Connects two clusters, or connects them again. It lasts until the next `up` of either.
+/// Connects or reconnects two clusters. The connection lasts until the next `up` of either cluster.
+///
+/// # Errors
+/// The clusters are the same, one is not running, or the network cannot be configured.
 pub fn peer(one: &Layout, other: &Layout) -> Result<()> {
-    ensure!(one.name != other.name, "name two clusters");
+    ensure!(
+        one.name != other.name,
+        "peering requires two different clusters"
+    );
     if one.name < other.name {
         return peer(other, one);
     }
-    lay_line(one, other)?;
+    ensure_wan_link(one, other)?;
     for (from, to) in [(one, running(other)?), (other, running(one)?)] {
         open_node_ports(from)?;
         let (network, device, address) = (from.network(), to.device(), to.api_server());
@@ -44,7 +50,10 @@ pub fn peer(one: &Layout, other: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// Loses all between two clusters, without telling them.
+/// Silently drops all traffic between two clusters.
+///
+/// # Errors
+/// One of the clusters is not running, or `ip` fails.
 pub fn cut(one: &Layout, other: &Layout) -> Result<()> {
     for (from, to) in [(one, other), (other, one)] {
         ip(&format!(
@@ -56,29 +65,40 @@ pub fn cut(one: &Layout, other: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// Loses all from and to one node port of a cluster, until its node ports are opened again.
+/// Drops all traffic to and from one node port, until [`open_node_ports`] is called again.
+///
+/// # Errors
+/// `nft` fails, for example because the node ports were never opened.
 pub fn cut_port(layout: &Layout, port: u16) -> Result<()> {
     let rule = format!(
         "nft add rule ip peering onward meta l4proto tcp ct original proto-dst {port} drop"
     );
-    within(layout, &rule).map(drop)
+    run_in_control_plane(layout, &rule).map(drop)
 }
 
-/// The shortest of some handshakes with the other's API server.
+/// Measures the round-trip time to the API server of `other`: the fastest of five TCP handshakes.
+///
+/// # Errors
+/// curl cannot be installed, or the API server is unreachable.
 pub fn round_trip(one: &Layout, other: &Layout) -> Result<Duration> {
     packages::ensure(&[("curl", "curl")])?;
     let server = running(other)?.api_server();
-    let ask = format!(
+    let curl = format!(
         "curl -sSk -m 20 --noproxy * -o /dev/null -w %{{time_connect}} https://{server}:6443"
     );
-    (0..5).try_fold(Duration::MAX, |least, _| {
-        Ok(least.min(Duration::from_secs_f64(within(one, &ask)?.trim().parse()?)))
+    (0..5).try_fold(Duration::MAX, |fastest, _| {
+        Ok(fastest.min(Duration::from_secs_f64(
+            run_in_control_plane(one, &curl)?.trim().parse()?,
+        )))
     })
 }
 
-/// Lets the machine and peers reach node ports through the first node; answers at which address.
+/// Exposes node ports to the host and to peers through the first node, and returns their address.
+///
+/// # Errors
+/// The cluster is not running, or NAT or forwarding cannot be configured.
 pub fn open_node_ports(layout: &Layout) -> Result<std::net::Ipv4Addr> {
-    let (own, node, network) = (
+    let (external_address, node, network) = (
         running(layout)?.api_server(),
         layout.node("node-1")?.address(),
         layout.network(),
@@ -89,7 +109,7 @@ pub fn open_node_ports(layout: &Layout) -> Result<std::net::Ipv4Addr> {
         table ip peering {{
             chain inward {{
                 type nat hook prerouting priority dstnat
-                ip daddr {own} tcp dport 30000-32767 dnat to {node}
+                ip daddr {external_address} tcp dport 30000-32767 dnat to {node}
             }}
             chain onward {{
                 type filter hook forward priority filter
@@ -97,52 +117,58 @@ pub fn open_node_ports(layout: &Layout) -> Result<std::net::Ipv4Addr> {
             }}
             chain outward {{
                 type nat hook postrouting priority srcnat
-                oifname "backlot*" snat to {own}
+                oifname "backlot*" snat to {external_address}
                 ct status dnat snat to {CONTROL_PLANE}
             }}
         }}"#
     );
-    within(layout, &format!("nft {rules}"))?;
+    run_in_control_plane(layout, &format!("nft {rules}"))?;
     set_forwarding(&network, 1)?;
-    Ok(own)
+    Ok(external_address)
 }
 
-/// A tap device in each cluster, and a program of the first that carries frames between them, late: not every kernel has netem.
-fn lay_line(one: &Layout, other: &Layout) -> Result<()> {
-    let (here, there) = (one.network(), other.network());
-    let (near, far) = (running(other)?.device(), running(one)?.device());
-    if link_exists(&here, &near)? && link_exists(&there, &far)? {
+/// Creates a TAP device in each cluster and starts `wirefilter` in the first, to forward frames
+/// with a delay. netem is not used, because some kernels lack it.
+fn ensure_wan_link(one: &Layout, other: &Layout) -> Result<()> {
+    let (local_netns, remote_netns) = (one.network(), other.network());
+    let (local_device, remote_device) = (running(other)?.device(), running(one)?.device());
+    if link_exists(&local_netns, &local_device)? && link_exists(&remote_netns, &remote_device)? {
         return Ok(());
     }
     packages::ensure(&[("wirefilter", "vde-wirefilter")])?;
-    // It opens the devices itself, as pipes to it jam under load. Their addresses have colons, so files name them.
-    for device in [&near, &far] {
+    // `wirefilter` opens the devices itself, because pipes to it stall under load. The device URLs
+    // contain colons, which `-v` treats as separators, so they are passed in files.
+    for device in [&local_device, &remote_device] {
         write(&one.directory.join(device), format!("tap://{device}\n"))?;
     }
     let (delay, folder) = (ROUND_TRIP.as_millis() / 2, one.directory.display());
-    // It ends with its input, and the devices go with it.
+    // `wirefilter` exits when its input closes, which also removes the devices.
     let script = format!(
-        "while [ -e /run/netns/{there} ]; do sleep 1; done | wirefilter -d {delay} -v '{folder}/{near}:{folder}/{far}'"
+        "while [ -e /run/netns/{remote_netns} ]; do sleep 1; done | \
+         wirefilter -d {delay} -v '{folder}/{local_device}:{folder}/{remote_device}'"
     );
-    let line = Daemon {
-        owner: format!("line-{near}"),
+    let forwarder = Daemon {
+        owner: format!("line-{local_device}"),
         name: "wirefilter".to_owned(),
-        network: here.clone(),
+        network: local_netns.clone(),
         command: vec!["sh".to_owned(), "-c".to_owned(), script],
         configuration: String::new(),
     };
-    let hierarchies = Hierarchies::of_this_machine()?;
-    // One may still lead to a cluster that is gone.
-    hierarchies.kill(&one.cgroup().join(&line.owner))?;
-    line.ensure(one, &hierarchies)?;
-    line.wait_for(one, "its devices", Duration::from_secs(30), || {
-        link_exists(&here, &far).unwrap_or(false)
+    let hierarchies = Hierarchies::detect()?;
+    // An earlier process may still be connected to a deleted cluster.
+    hierarchies.kill(&one.cgroup().join(&forwarder.owner))?;
+    forwarder.ensure(one, &hierarchies)?;
+    forwarder.wait_for(one, "its devices", Duration::from_secs(30), || {
+        link_exists(&local_netns, &remote_device).unwrap_or(false)
     })?;
-    ip(&format!("-n {here} link set {far} netns {there}")).map(drop)
+    ip(&format!(
+        "-n {local_netns} link set {remote_device} netns {remote_netns}"
+    ))
+    .map(drop)
 }
 
-/// Runs a command, with spaces between its words, in the network of the control plane.
-fn within(layout: &Layout, command: &str) -> Result<String> {
-    let all = format!("--net=/run/netns/{} -- {command}", layout.network());
-    run("nsenter", all.split(' '))
+/// Runs a space-separated command in the control plane's network namespace.
+fn run_in_control_plane(layout: &Layout, command: &str) -> Result<String> {
+    let arguments = format!("--net=/run/netns/{} -- {command}", layout.network());
+    run("nsenter", arguments.split(' '))
 }

@@ -1,4 +1,4 @@
-//! Whether Kubernetes sees the nodes as ready, and waiting for that.
+//! Checks and waits for node readiness.
 
 use std::time::{Duration, Instant};
 
@@ -8,30 +8,40 @@ use serde_json::Value;
 use crate::kubectl::Kubectl;
 use crate::layout::NODES;
 
-/// Waits for a condition that is named in the error.
-pub fn wait_for(what: &str, timeout: Duration, ready: impl Fn() -> Result<bool>) -> Result<()> {
+/// Polls `ready` until it returns `true`. `description` names the condition in the error.
+///
+/// # Errors
+/// The timeout expires. The error includes the last error from `ready`, if any.
+pub fn wait_for(
+    description: &str,
+    timeout: Duration,
+    ready: impl Fn() -> Result<bool>,
+) -> Result<()> {
     let started = Instant::now();
-    let mut last = None;
+    let mut last_error = None;
     while started.elapsed() < timeout {
         match ready() {
             Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(error) => last = Some(error),
+            Err(error) => last_error = Some(error),
         }
         std::thread::sleep(Duration::from_millis(250));
     }
-    match last {
+    match last_error {
         Some(error) => {
-            Err(error).with_context(|| format!("waited {} s for {what}", timeout.as_secs()))
+            Err(error).with_context(|| format!("waited {} s for {description}", timeout.as_secs()))
         }
         None => bail!(
-            "waited {} s for {what}: look at `cargo xtask cluster status`",
+            "waited {} s for {description}: run `cargo xtask cluster status`",
             timeout.as_secs()
         ),
     }
 }
 
 /// Whether all nodes are ready and have their storage drivers.
+///
+/// # Errors
+/// kubectl fails.
 pub fn nodes_ready(kubectl: &Kubectl) -> Result<bool> {
     let nodes = kubectl.json(&["get", "nodes"])?;
     let drivers = kubectl.json(&["get", "csinodes"])?;
@@ -40,20 +50,26 @@ pub fn nodes_ready(kubectl: &Kubectl) -> Result<bool> {
         .all(|(name, _)| is_ready(&nodes, name) && has_driver(&drivers, name)))
 }
 
-/// When the kubelets were last heard of. A node that died and is back stays "ready" until somebody
-/// notices: only news since then counts.
+/// A snapshot of the kubelets' leases. A node's `Ready` condition can be stale after a crash, so
+/// readiness counts only once the lease has been renewed.
 #[derive(Debug)]
 pub struct Leases(Value);
 
 impl Leases {
     /// Reads the nodes' leases.
+    ///
+    /// # Errors
+    /// kubectl fails.
     pub fn read(kubectl: &Kubectl) -> Result<Self> {
         kubectl
             .json(&["get", "leases", "-n", "kube-node-lease"])
             .map(Self)
     }
 
-    /// Whether all these nodes have been heard of since, or are new.
+    /// Whether each of `nodes` has renewed its lease since this snapshot, or had no lease then.
+    ///
+    /// # Errors
+    /// kubectl fails.
     pub fn renewed(&self, kubectl: &Kubectl, nodes: &[&str]) -> Result<bool> {
         let now = Self::read(kubectl)?;
         Ok(nodes
@@ -66,7 +82,7 @@ impl Leases {
     }
 }
 
-/// Whether a list of nodes shows this one as ready.
+/// Whether the node `name` is ready according to the node list `nodes`.
 pub fn is_ready(nodes: &Value, name: &str) -> bool {
     item(nodes, name)
         .and_then(|node| node["status"]["conditions"].as_array())

@@ -1,5 +1,5 @@
-//! `cargo xtask cluster selftest`: brings up two clusters of its own side by side, checks what
-//! dev/README.md promises of them, and removes them again, also when a check fails.
+//! `cargo xtask cluster selftest`: starts two temporary clusters and checks the behaviour that
+//! `dev/README.md` documents. The clusters are removed even if a check fails.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use crate::files::write;
 use crate::kubectl::Kubectl;
 use crate::layout::{Layout, checkout};
-use crate::local::down::{down, remains};
+use crate::local::down::{down, leftover_resources};
 use crate::local::faults::{heal, kill_node, partition, restore_node, signal_api_server};
 use crate::local::readiness::{is_ready, wait_for};
 use crate::local::up::up;
@@ -21,16 +21,19 @@ use crate::progress::{note, seconds, step};
 
 const MINUTE: Duration = Duration::from_mins(1);
 
-/// The names of the test's clusters: nobody else uses them.
+/// Cluster names reserved for the self-test.
 const NAMES: [&str; 2] = ["selftest-a", "selftest-b"];
 
 /// Runs all checks.
+///
+/// # Errors
+/// A check fails, or the clusters cannot be started or completely removed.
 pub fn selftest() -> Result<()> {
     let started = Instant::now();
     let [first, second] = [Layout::new(NAMES[0])?, Layout::new(NAMES[1])?];
-    // A run that was interrupted may have left something.
+    // Clean up after an interrupted run.
     for layout in [&first, &second] {
-        if !remains(layout)?.is_empty() {
+        if !leftover_resources(layout)?.is_empty() {
             down(layout)?;
         }
     }
@@ -38,13 +41,17 @@ pub fn selftest() -> Result<()> {
     let removed = down(&first).and(down(&second));
     result?;
     removed?;
-    step("no trace is left on the machine", || {
+    step("no resources remain on the host", || {
         let traces = traces("selftest-");
-        ensure!(traces.is_empty(), "these are left:\n{}", traces.join("\n"));
+        ensure!(
+            traces.is_empty(),
+            "leftover resources:\n{}",
+            traces.join("\n")
+        );
         Ok(())
     })?;
     note(&format!(
-        "the local cluster keeps its promises, {}",
+        "self-test passed in {}",
         seconds(started.elapsed())
     ));
     Ok(())
@@ -52,32 +59,32 @@ pub fn selftest() -> Result<()> {
 
 fn check(first: &Layout, second: &Layout) -> Result<()> {
     up(first, Options::default())?;
-    let test = Test {
+    let test = SelfTest {
         layout: first,
         kubectl: first.kubectl(),
     };
     println!("Checks");
     test.start_pods()?;
     step("a Service is reached from every node", || {
-        test.service_soon()
+        test.wait_for_service()
     })?;
     step(
-        "names are resolved, and unknown ones refused at once",
-        || test.names(),
+        "DNS resolves names and rejects unknown names quickly",
+        || test.check_dns(),
     )?;
     step(
-        "root is read-only, memory can be written, logs can be read",
-        || test.pod_security(),
+        "root is read-only, tmpfs is writable, logs are readable",
+        || test.check_pod_security(),
     )?;
     step(
         "a volume has a size, fills up and grows while in use",
-        || test.volume(),
+        || test.check_volume(),
     )?;
     step("a network volume follows its pod to another node", || {
-        test.network_volume()
+        test.check_network_volume()
     })?;
     up_with_a_kubelet_crash(second)?;
-    step("two clusters know nothing of each other", || {
+    step("two clusters are isolated from each other", || {
         let pods = second
             .kubectl()
             .run(&["get", "pods", "-A", "--no-headers"])?;
@@ -89,12 +96,12 @@ fn check(first: &Layout, second: &Layout) -> Result<()> {
     })?;
     down(second)?;
     step("the first cluster outlives the second one", || {
-        test.service()
+        test.check_service()
     })?;
-    test.crash_of_programs()?;
-    test.dead_node()?;
+    test.check_component_crash()?;
+    test.check_node_failure()?;
     test.partition()?;
-    test.paused_api()
+    test.check_paused_api()
 }
 
 /// Kills the first node's kubelet after it has opened its port. The cluster must still start.
@@ -120,8 +127,8 @@ fn kill_program(layout: &Layout, program: &str) -> Result<()> {
     run("kill", ["-KILL", &pid]).map(drop)
 }
 
-/// Whatever on the machine carries the name: looked for in the kernel's own tables, not where
-/// `down` looks.
+/// Lists host resources that contain `name`. Reads the kernel's tables directly, so that the check
+/// is independent of `down`.
 fn traces(name: &str) -> Vec<String> {
     let mut found = Vec::new();
     for table in ["/proc/mounts", "/proc/net/dev"] {
@@ -158,8 +165,8 @@ fn traces(name: &str) -> Vec<String> {
         "/var/log/containers",
         "/sys/fs/cgroup",
     ];
-    let mut open: Vec<_> = folders.map(std::path::PathBuf::from).to_vec();
-    while let Some(folder) = open.pop() {
+    let mut pending: Vec<_> = folders.map(std::path::PathBuf::from).to_vec();
+    while let Some(folder) = pending.pop() {
         for entry in fs::read_dir(folder)
             .into_iter()
             .flatten()
@@ -170,19 +177,19 @@ fn traces(name: &str) -> Vec<String> {
             if format!("{} {}", path.display(), target.display()).contains(name) {
                 found.push(path.display().to_string());
             } else if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                open.push(path);
+                pending.push(path);
             }
         }
     }
     found
 }
 
-struct Test<'a> {
+struct SelfTest<'a> {
     layout: &'a Layout,
     kubectl: Kubectl,
 }
 
-impl Test<'_> {
+impl SelfTest<'_> {
     fn start_pods(&self) -> Result<()> {
         step("three pods with volumes, one per zone", || {
             let image = PodImage::ensure(self.layout)?;
@@ -201,49 +208,49 @@ impl Test<'_> {
     }
 
     fn pod(&self, pod: &str, arguments: &[&str]) -> Result<String> {
-        let mut all = vec!["exec", pod, "--", "/pod"];
-        all.extend(arguments);
-        Ok(self.kubectl.run(&all)?.trim().to_owned())
+        let mut command = vec!["exec", pod, "--", "/pod"];
+        command.extend(arguments);
+        Ok(self.kubectl.run(&command)?.trim().to_owned())
     }
 
-    /// Fails unless the command fails, and with these words.
-    fn pod_fails(&self, pod: &str, arguments: &[&str], words: &str) -> Result<()> {
+    /// Checks that the command fails in `pod` with an error that contains `expected`.
+    fn expect_exec_failure(&self, pod: &str, arguments: &[&str], expected: &str) -> Result<()> {
         match self.pod(pod, arguments) {
             Ok(output) => bail!("{arguments:?} in {pod} succeeded: {output}"),
-            Err(error) if error.to_string().contains(words) => Ok(()),
+            Err(error) if error.to_string().contains(expected) => Ok(()),
             Err(error) => Err(error.context(format!(
-                "{arguments:?} in {pod} did not fail with {words:?}"
+                "{arguments:?} in {pod} did not fail with {expected:?}"
             ))),
         }
     }
 
-    /// Every member asks until it has heard from all three: it is so proven for pods of the same
-    /// node and of others.
-    fn service(&self) -> Result<()> {
+    /// Checks that every pod reaches all three pods through the Service, which covers both
+    /// same-node and cross-node traffic.
+    fn check_service(&self) -> Result<()> {
         for pod in MEMBERS {
-            let mut heard = std::collections::BTreeSet::new();
+            let mut responders = std::collections::BTreeSet::new();
             for _ in 0..60 {
-                heard.insert(self.pod(pod, &["fetch", "http://members/"])?);
-                if heard.len() == MEMBERS.len() {
+                responders.insert(self.pod(pod, &["fetch", "http://members/"])?);
+                if responders.len() == MEMBERS.len() {
                     break;
                 }
             }
             ensure!(
-                heard.iter().eq(MEMBERS.iter()),
-                "{pod} heard only from {heard:?}"
+                responders.iter().eq(MEMBERS.iter()),
+                "{pod} reached only {responders:?}"
             );
         }
         Ok(())
     }
 
-    /// The nodes learn of new or lost members within seconds, not at once.
-    fn service_soon(&self) -> Result<()> {
-        wait_for("the Service to lead to all members", MINUTE, || {
-            self.service().map(|()| true)
+    /// Retries the Service check, because endpoint changes take a few seconds to reach the nodes.
+    fn wait_for_service(&self) -> Result<()> {
+        wait_for("the Service to route to all members", MINUTE, || {
+            self.check_service().map(|()| true)
         })
     }
 
-    fn names(&self) -> Result<()> {
+    fn check_dns(&self) -> Result<()> {
         let address =
             self.kubectl
                 .run(&["get", "pod", "member-1", "-o", "jsonpath={.status.podIP}"])?;
@@ -253,37 +260,37 @@ impl Test<'_> {
         )?;
         ensure!(
             resolved == address,
-            "member-1 is {address}, its name says {resolved}"
+            "member-1 has address {address}, but its name resolves to {resolved}"
         );
         let started = Instant::now();
-        self.pod_fails(
+        self.expect_exec_failure(
             "member-0",
             &["resolve", "nowhere.example.com"],
             "no such host",
         )?;
         ensure!(
             started.elapsed() < Duration::from_secs(3),
-            "it took {} s to refuse a name",
+            "the lookup of an unknown name took {} s to fail",
             started.elapsed().as_secs()
         );
         Ok(())
     }
 
-    fn pod_security(&self) -> Result<()> {
-        self.pod_fails(
+    fn check_pod_security(&self) -> Result<()> {
+        self.expect_exec_failure(
             "member-0",
             &["write", "/file", "x"],
             "read-only file system",
         )?;
         self.pod("member-0", &["write", "/tmp/file", "x"])?;
         let log = self.kubectl.run(&["logs", "member-0"])?;
-        ensure!(log.contains("member-0 serves"), "the log says {log:?}");
+        ensure!(log.contains("member-0 serves"), "unexpected log: {log:?}");
         Ok(())
     }
 
-    fn volume(&self) -> Result<()> {
+    fn check_volume(&self) -> Result<()> {
         self.pod("member-0", &["write", "/data/kept", "precious"])?;
-        self.pod_fails(
+        self.expect_exec_failure(
             "member-0",
             &["fill", "/data/large", "900000000"],
             "no space left on device",
@@ -296,12 +303,12 @@ impl Test<'_> {
         })?;
         self.pod("member-0", &["fill", "/data/large", "900000000"])?;
         let content = self.pod("member-0", &["read", "/data/kept"])?;
-        ensure!(content == "precious", "the file says {content:?}");
+        ensure!(content == "precious", "unexpected content: {content:?}");
         Ok(())
     }
 
-    /// The first pod writes and is deleted; the second, elsewhere, reads.
-    fn network_volume(&self) -> Result<()> {
+    /// Checks that a pod on another node can read the data that a deleted pod wrote.
+    fn check_network_volume(&self) -> Result<()> {
         let image = PodImage::ensure(self.layout)?.reference;
         let claim = serde_json::json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "wanderer"}, "spec": {
             "accessModes": ["ReadWriteOnce"], "storageClassName": "network", "resources": {"requests": {"storage": "300Mi"}},
@@ -334,8 +341,8 @@ impl Test<'_> {
             .map(drop)
     }
 
-    /// `up` heals: what was killed starts again, and containers that ran go on.
-    fn crash_of_programs(&self) -> Result<()> {
+    /// Checks that `up` restarts killed components without restarting running containers.
+    fn check_component_crash(&self) -> Result<()> {
         let restarts = self.restarts()?;
         step(
             "kill etcd, API server, a kubelet and a container runtime",
@@ -352,10 +359,10 @@ impl Test<'_> {
             },
         )?;
         up(self.layout, Options::default())?;
-        step("the pods have not noticed", || {
-            self.service()?;
+        step("the pods were not restarted", || {
+            self.check_service()?;
             let now = self.restarts()?;
-            ensure!(now == restarts, "restarts were {restarts} and are {now}");
+            ensure!(now == restarts, "restarts changed from {restarts} to {now}");
             Ok(())
         })
     }
@@ -369,17 +376,17 @@ impl Test<'_> {
         ])
     }
 
-    fn dead_node(&self) -> Result<()> {
+    fn check_node_failure(&self) -> Result<()> {
         let name =
             self.kubectl
                 .run(&["get", "pod", "member-0", "-o", "jsonpath={.spec.nodeName}"])?;
         let node = self.layout.node(&name)?;
         kill_node(&node)?;
         step("the dead node is not ready", || {
-            self.wait_until_ready(&name, false)
+            self.wait_for_readiness(&name, false)
         })?;
-        step("a Service leaves the dead node out", || {
-            wait_for("the Service to do so", MINUTE, || {
+        step("a Service excludes the dead node", || {
+            wait_for("the Service to exclude the dead node", MINUTE, || {
                 for _ in 0..5 {
                     self.pod("member-1", &["fetch", "http://members/"])?;
                 }
@@ -387,10 +394,10 @@ impl Test<'_> {
             })
         })?;
         restore_node(&node)?;
-        step("its pod is back with its volume", || {
+        step("the node's pod restarts with its volume", || {
             wait_for("the pod", MINUTE, || {
                 let content = self.pod("member-0", &["read", "/data/kept"])?;
-                ensure!(content == "precious", "the file says {content:?}");
+                ensure!(content == "precious", "unexpected content: {content:?}");
                 Ok(true)
             })?;
             self.kubectl.run(&[
@@ -399,34 +406,34 @@ impl Test<'_> {
                 "pod/member-0",
                 "--timeout=60s",
             ])?;
-            self.service_soon()
+            self.wait_for_service()
         })
     }
 
     fn partition(&self) -> Result<()> {
         let node = self.layout.node("node-3")?;
         partition(&node)?;
-        step("the node that is cut off is not ready", || {
-            self.wait_until_ready(node.name, false)
+        step("the partitioned node is not ready", || {
+            self.wait_for_readiness(node.name, false)
         })?;
         heal(&node)?;
         step("a Service is reached from every node again", || {
-            self.service_soon()
+            self.wait_for_service()
         })
     }
 
-    fn paused_api(&self) -> Result<()> {
+    fn check_paused_api(&self) -> Result<()> {
         let nodes = || self.kubectl.run(&["get", "nodes", "--request-timeout=2s"]);
         signal_api_server(self.layout, Signal::SIGSTOP)?;
         let paused = nodes().is_err();
         signal_api_server(self.layout, Signal::SIGCONT)?;
-        ensure!(paused, "a paused API server answers");
+        ensure!(paused, "the API server responded while paused");
         wait_for("the API server", MINUTE, || nodes().map(|_| true))
     }
 
-    fn wait_until_ready(&self, node: &str, wanted: bool) -> Result<()> {
-        wait_for(&format!("{node} to change"), MINUTE, || {
-            Ok(is_ready(&self.kubectl.json(&["get", "nodes"])?, node) == wanted)
+    fn wait_for_readiness(&self, node: &str, expect_ready: bool) -> Result<()> {
+        wait_for(&format!("{node} to change readiness"), MINUTE, || {
+            Ok(is_ready(&self.kubectl.json(&["get", "nodes"])?, node) == expect_ready)
         })
     }
 }

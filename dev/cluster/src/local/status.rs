@@ -1,4 +1,4 @@
-//! What of a cluster runs.
+//! Reports the state of a cluster's components and nodes.
 
 use anyhow::{Result, bail};
 
@@ -10,11 +10,14 @@ use crate::machine::slots::running;
 use crate::programs::control_plane::Options;
 use crate::programs::node::NodePrograms;
 
-/// Prints every program and node; fails when one of them is not well.
+/// Prints the state of every component and node.
+///
+/// # Errors
+/// The cluster or one of its components is not running, or a node is not ready.
 pub fn status(layout: &Layout) -> Result<()> {
     let slot = running(layout)?;
     let cluster = configure(layout, slot, Options::default())?;
-    let mut unwell = Vec::new();
+    let mut unhealthy = Vec::new();
     println!(
         "cluster {}: https://{}:6443, {}",
         layout.name,
@@ -29,13 +32,11 @@ pub fn status(layout: &Layout) -> Result<()> {
         );
         println!("  {:<14} {:<24} {state}", daemon.owner, daemon.name);
         if !daemon.is_running(layout) {
-            unwell.push(format!("{} of {}", daemon.name, daemon.owner));
+            unhealthy.push(format!("{} of {}", daemon.name, daemon.owner));
         }
     }
-    let processes = Hierarchies::of_this_machine()?
-        .members(&layout.cgroup())
-        .len();
-    println!("  {processes} processes in all, containers included");
+    let processes = Hierarchies::detect()?.members(&layout.cgroup()).len();
+    println!("  {processes} processes in total, including containers");
     let list = layout
         .kubectl()
         .json(&["get", "nodes", "--request-timeout=5s"])?;
@@ -46,13 +47,13 @@ pub fn status(layout: &Layout) -> Result<()> {
             if ready { "ready" } else { "not ready" }
         );
         if !ready {
-            unwell.push(name.to_owned());
+            unhealthy.push(name.to_owned());
         }
     }
-    if !unwell.is_empty() {
+    if !unhealthy.is_empty() {
         bail!(
-            "not well: {}; `cargo xtask cluster up --name {}` starts what is missing",
-            unwell.join(", "),
+            "unhealthy: {}; run `cargo xtask cluster up --name {}` to restart stopped components",
+            unhealthy.join(", "),
             layout.name
         );
     }

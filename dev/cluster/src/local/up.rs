@@ -1,19 +1,18 @@
-//! Bringing a cluster up: every step makes what is absent and leaves what is there, so it heals a
-//! cluster as it founds one.
+//! Starts a cluster. Every step is idempotent, so the same code creates and repairs a cluster.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::files::{exclusive_for_long, write};
+use crate::files::{lock_exclusive_with_notice, write};
 use crate::kubectl::Kubectl;
 use crate::layout::{Layout, NODES, checkout};
 use crate::local::readiness::{Leases, nodes_ready, wait_for};
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::slots::Slot;
 use crate::machine::{network, requirements, shared};
-use crate::programs::certificates::{ADMINISTRATORS, Authority};
+use crate::programs::certificates::{ADMINISTRATORS, CertificateAuthority};
 use crate::programs::control_plane::{ControlPlane, OWNER, Options};
 use crate::programs::daemon::Started;
 use crate::programs::images::PodImage;
@@ -22,7 +21,7 @@ use crate::programs::version::Version;
 use crate::programs::{build, sources};
 use crate::progress::{note, seconds, step};
 
-/// A cluster whose configuration is written: what can be started and asked for its state.
+/// The components of a cluster whose configuration files have been written.
 #[derive(Debug)]
 pub struct Configured {
     /// The control groups of this machine.
@@ -35,7 +34,10 @@ pub struct Configured {
     pub nodes: Vec<NodePrograms>,
 }
 
-/// Starts the cluster, or whatever of it does not run.
+/// Starts the cluster, or restarts its stopped components.
+///
+/// # Errors
+/// The host fails the preflight check, or a component fails to build, start or become ready.
 pub fn up(layout: &Layout, options: Options) -> Result<()> {
     let started = Instant::now();
     println!("Cluster {} in {}", layout.name, layout.directory.display());
@@ -43,20 +45,20 @@ pub fn up(layout: &Layout, options: Options) -> Result<()> {
     if !layout.directory.exists() {
         print!("{changes}");
     }
-    let _lock = hold(layout)?;
+    let _lock = lock_cluster(layout)?;
     let version = Version::of(layout)?;
     let programs = sources::cluster_programs(version, options)?;
     let slot = Slot::take(layout)?;
     sources::link_all(&programs, &layout.programs())?;
     version.record(layout)?;
-    shared::remember()?;
+    shared::save_sysctls()?;
     let cluster = configure(layout, slot, options)?;
     step("network namespaces", || {
         network::ensure_control_plane(layout, slot)
     })?;
     cluster.control_plane.start(layout, &cluster.hierarchies)?;
     let kubectl = layout.kubectl();
-    let before = Leases::read(&kubectl)?;
+    let initial_leases = Leases::read(&kubectl)?;
     let started_nodes = step("nodes: containerd, kubelet and kube-proxy", || {
         let mut started_nodes = Vec::new();
         for (programs, (name, _)) in cluster.nodes.iter().zip(NODES) {
@@ -74,7 +76,7 @@ pub fn up(layout: &Layout, options: Options) -> Result<()> {
         .start_addons(layout, &cluster.hierarchies)?;
     step("nodes ready", || {
         supervise_nodes(layout, &cluster, || {
-            Ok(before.renewed(&kubectl, &started_nodes)? && nodes_ready(&kubectl)?)
+            Ok(initial_leases.renewed(&kubectl, &started_nodes)? && nodes_ready(&kubectl)?)
         })
     })?;
     note(&format!(
@@ -104,23 +106,29 @@ fn supervise_nodes(
             ready()
         },
     )
-    // A test run removes the cluster, and the logs with it.
-    .inspect_err(|_| daemons().for_each(|daemon| eprintln!("{}", daemon.end_of_log(layout))))
+    // Print the logs now, because a test run deletes them together with the cluster.
+    .inspect_err(|_| daemons().for_each(|daemon| eprintln!("{}", daemon.log_tail(layout))))
 }
 
-/// Lets one run at a time change the cluster.
-pub fn hold(layout: &Layout) -> Result<fs::File> {
-    // Beside the folder and not in it, since `down` removes the folder.
-    exclusive_for_long(&layout.directory.with_extension("lock"))
+/// Locks the cluster against concurrent changes until the returned file is dropped.
+///
+/// # Errors
+/// The lock file cannot be created or locked.
+pub fn lock_cluster(layout: &Layout) -> Result<fs::File> {
+    // The lock file is outside the cluster's directory, because `down` removes that directory.
+    lock_exclusive_with_notice(&layout.directory.with_extension("lock"))
 }
 
 /// Writes certificates and configuration.
+///
+/// # Errors
+/// A cgroup, certificate, configuration file or the sandbox image cannot be created.
 pub fn configure(layout: &Layout, slot: Slot, options: Options) -> Result<Configured> {
-    let hierarchies = Hierarchies::of_this_machine()?;
+    let hierarchies = Hierarchies::detect()?;
     hierarchies.create(&layout.cgroup().join(OWNER))?;
-    let authority = Authority::open(layout)?;
+    let ca = CertificateAuthority::open(layout)?;
     let context = format!("backlot-{}", layout.name);
-    let kubeconfig = authority.kubeconfig_text(
+    let kubeconfig = ca.kubeconfig_text(
         "admin",
         "backlot:admin",
         ADMINISTRATORS,
@@ -129,11 +137,11 @@ pub fn configure(layout: &Layout, slot: Slot, options: Options) -> Result<Config
     )?;
     write(&layout.kubeconfig(), kubeconfig)?;
     let image = PodImage::ensure(layout)?;
-    let control_plane = ControlPlane::configure(layout, &authority, slot, options)?;
+    let control_plane = ControlPlane::configure(layout, &ca, slot, options)?;
     let nodes = layout
         .nodes()
         .iter()
-        .map(|node| NodePrograms::configure(node, &authority, &image))
+        .map(|node| NodePrograms::configure(node, &ca, &image))
         .collect::<Result<_>>()?;
     Ok(Configured {
         hierarchies,
@@ -154,14 +162,10 @@ fn apply_manifests(layout: &Layout, kubectl: &Kubectl) -> Result<()> {
     }
     kubectl.apply(&definitions)?;
     let classes = "crd/volumesnapshotclasses.snapshot.storage.k8s.io";
-    wait_for(
-        "the definitions of snapshots",
-        Duration::from_mins(1),
-        || {
-            Ok(kubectl
-                .run(&["wait", "--for=condition=Established", classes])
-                .is_ok())
-        },
-    )?;
+    wait_for("the volume snapshot CRDs", Duration::from_mins(1), || {
+        Ok(kubectl
+            .run(&["wait", "--for=condition=Established", classes])
+            .is_ok())
+    })?;
     kubectl.apply(&folder.join("snapshots.yaml"))
 }

@@ -1,7 +1,7 @@
-//! Control groups: what a process of the cluster belongs to, by which it is found and killed.
+//! Tracks and kills a cluster's processes through cgroups.
 //!
-//! Every process of a cluster is in a group below `/backlot/<cluster>`, containers included, and
-//! nothing else is. So a node can die as a machine dies, and `down` needs no list of processes.
+//! The cgroup `/backlot/<cluster>` contains exactly the cluster's processes, including containers.
+//! A node can therefore be killed as a whole, and `down` needs no list of processes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,17 +12,16 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::files::exclusive;
+use crate::files::lock_exclusive;
 
-/// How much of a busy processor all clusters get together. A group weighs as much as a single process otherwise, and a
-/// compiler beside it makes nodes look dead.
+/// The combined CPU weight of all clusters. By default a cgroup has the weight of a single process,
+/// so a concurrent build would starve the nodes until they appear unreachable.
 const WEIGHTS: [(&str, &str); 2] = [("cpu.shares", "20480"), ("cpu.weight", "2000")];
-const DEADLINE: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The hierarchies of this machine. Version 1 has one per controller, version 2 one for all; many
-/// machines have both, with all controllers in version 1, and then the runtime puts containers into
-/// both.
+/// The host's cgroup hierarchies. cgroup v1 has one per controller, and v2 has a unified one.
+/// Hybrid hosts mount both, with all controllers in v1, and containers are then placed in both.
 #[derive(Debug)]
 pub struct Hierarchies {
     separate: Vec<PathBuf>,
@@ -30,24 +29,27 @@ pub struct Hierarchies {
 }
 
 impl Hierarchies {
-    /// Reads the mount table.
-    pub fn of_this_machine() -> Result<Self> {
+    /// Finds the hierarchies in the mount table.
+    ///
+    /// # Errors
+    /// The mount table is unreadable or contains no cgroup file system.
+    pub fn detect() -> Result<Self> {
         let table = fs::read_to_string("/proc/self/mounts").context("read /proc/self/mounts")?;
         Self::from_mounts(&table)
     }
 
     fn from_mounts(table: &str) -> Result<Self> {
-        let of = |wanted: &str| -> Vec<PathBuf> {
+        let mount_points = |fs_type: &str| -> Vec<PathBuf> {
             table
                 .lines()
                 .map(|line| line.split(' ').collect::<Vec<_>>())
-                .filter(|fields| fields.get(2) == Some(&wanted))
+                .filter(|fields| fields.get(2) == Some(&fs_type))
                 .filter_map(|fields| fields.get(1).map(PathBuf::from))
                 .collect()
         };
         let found = Self {
-            separate: of("cgroup"),
-            unified: of("cgroup2"),
+            separate: mount_points("cgroup"),
+            unified: mount_points("cgroup2"),
         };
         if found.separate.is_empty() && found.unified.is_empty() {
             bail!("no control groups are mounted: mount them at /sys/fs/cgroup");
@@ -62,7 +64,10 @@ impl Hierarchies {
             .map(PathBuf::as_path)
     }
 
-    /// Makes a group in every hierarchy, ready to take processes or groups below it.
+    /// Creates `group` in every hierarchy, ready for processes or child cgroups.
+    ///
+    /// # Errors
+    /// The cgroup cannot be created or configured.
     pub fn create(&self, group: &Path) -> Result<()> {
         let _lock = lock()?;
         self.create_folders(group)
@@ -76,7 +81,7 @@ impl Hierarchies {
                 if is_unified {
                     enable_controllers(&folder)?;
                 }
-                let above = folder.clone();
+                let parent = folder.clone();
                 folder.push(part);
                 if !folder.is_dir() {
                     fs::create_dir(&folder)
@@ -85,12 +90,12 @@ impl Hierarchies {
                 // cgroup v2 inherits these settings, and its root does not have the files.
                 if !is_unified {
                     for setting in ["cpuset.cpus", "cpuset.mems"] {
-                        inherit(&above.join(setting), &folder.join(setting))?;
+                        inherit_cpuset(&parent.join(setting), &folder.join(setting))?;
                     }
                 }
             }
-            if let Some(all) = group.iter().next() {
-                weigh(&root.join(all))?;
+            if let Some(top_level) = group.iter().next() {
+                set_cpu_weight(&root.join(top_level))?;
             }
         }
         Ok(())
@@ -103,7 +108,10 @@ impl Hierarchies {
             .collect()
     }
 
-    /// Kills every process of the group and of those below it, and returns when none is left.
+    /// Kills all processes in `group` and its descendants, and waits until they have exited.
+    ///
+    /// # Errors
+    /// A signal cannot be sent, or processes remain after 20 seconds.
     pub fn kill(&self, group: &Path) -> Result<()> {
         let started = Instant::now();
         loop {
@@ -111,8 +119,11 @@ impl Hierarchies {
             if members.is_empty() {
                 return Ok(());
             }
-            if started.elapsed() > DEADLINE {
-                bail!("processes {members:?} of {} do not die", group.display());
+            if started.elapsed() > TIMEOUT {
+                bail!(
+                    "processes {members:?} of {} survived SIGKILL",
+                    group.display()
+                );
             }
             for pid in members {
                 match kill(pid, Signal::SIGKILL) {
@@ -120,16 +131,16 @@ impl Hierarchies {
                     Err(error) => return Err(error).with_context(|| format!("kill process {pid}")),
                 }
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// The processes of the group and of those below it.
+    /// Returns the processes in `group` and its descendants.
     pub fn members(&self, group: &Path) -> Vec<Pid> {
         let mut members = Vec::new();
         for root in self.roots() {
             for folder in folders(&root.join(group)) {
-                // A group that is removed meanwhile has no members.
+                // Treat a concurrently removed cgroup as empty.
                 let ids = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
                 members.extend(
                     ids.lines()
@@ -144,8 +155,10 @@ impl Hierarchies {
         members
     }
 
-    /// Removes the group and those below it, which must be empty, and those above it that are empty
-    /// then.
+    /// Removes `group`, its descendants and any ancestors that become empty.
+    ///
+    /// # Errors
+    /// A cgroup cannot be removed within 20 seconds, for example because it still has processes.
     pub fn remove(&self, group: &Path) -> Result<()> {
         let _lock = lock()?;
         let started = Instant::now();
@@ -156,19 +169,19 @@ impl Hierarchies {
                         break;
                     }
                     // A killed process holds its group until it is reaped.
-                    if started.elapsed() > DEADLINE {
+                    if started.elapsed() > TIMEOUT {
                         return Err(error).with_context(|| format!("remove {}", folder.display()));
                     }
-                    std::thread::sleep(PAUSE);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             }
-            for above in group
+            for parent in group
                 .ancestors()
                 .skip(1)
-                .filter(|above| !above.as_os_str().is_empty())
+                .filter(|parent| !parent.as_os_str().is_empty())
             {
-                // It is refused while another cluster is in it.
-                let _ = fs::remove_dir(root.join(above));
+                // This fails, as intended, while another cluster uses the parent cgroup.
+                let _ = fs::remove_dir(root.join(parent));
             }
         }
         Ok(())
@@ -183,8 +196,8 @@ impl Hierarchies {
     }
 }
 
-/// Sets the group's weight where its hierarchy has one.
-fn weigh(folder: &Path) -> Result<()> {
+/// Sets the cgroup's CPU weight, if its hierarchy has the CPU controller.
+fn set_cpu_weight(folder: &Path) -> Result<()> {
     let files = WEIGHTS.map(|(file, weight)| (folder.join(file), weight));
     for (file, weight) in files.iter().filter(|(file, _)| file.exists()) {
         fs::write(file, weight).with_context(|| format!("write {}", file.display()))?;
@@ -192,51 +205,52 @@ fn weigh(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Groups that several clusters share are made and removed by one run at a time.
+/// Serializes the creation and removal of cgroups, because clusters share a parent cgroup.
 fn lock() -> Result<fs::File> {
-    exclusive(Path::new("/run/backlot/cgroups.lock"))
+    lock_exclusive(Path::new("/run/backlot/cgroups.lock"))
 }
 
-/// The folder and all below it, parents first.
+/// Returns `top` and all its subdirectories, parents first.
 fn folders(top: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut open = vec![top.to_owned()];
-    while let Some(folder) = open.pop() {
+    let mut pending = vec![top.to_owned()];
+    while let Some(folder) = pending.pop() {
         let Ok(entries) = fs::read_dir(&folder) else {
             continue;
         };
-        let below = entries
+        let children = entries
             .filter_map(Result::ok)
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        open.extend(below.map(|entry| entry.path()));
+        pending.extend(children.map(|entry| entry.path()));
         found.push(folder);
     }
     found
 }
 
-/// A cpuset group takes no process until it has CPUs and memory nodes.
-fn inherit(above: &Path, own: &Path) -> Result<()> {
-    let Ok(current) = fs::read_to_string(own) else {
+/// Copies the parent's cpuset setting if the child's is empty. A cpuset cgroup accepts no processes
+/// until it has CPUs and memory nodes.
+fn inherit_cpuset(parent: &Path, child: &Path) -> Result<()> {
+    let Ok(current) = fs::read_to_string(child) else {
         return Ok(());
     };
     if !current.trim().is_empty() {
         return Ok(());
     }
-    let value = fs::read_to_string(above).with_context(|| format!("read {}", above.display()))?;
-    fs::write(own, value).with_context(|| format!("write {}", own.display()))
+    let value = fs::read_to_string(parent).with_context(|| format!("read {}", parent.display()))?;
+    fs::write(child, value).with_context(|| format!("write {}", child.display()))
 }
 
 fn enable_controllers(folder: &Path) -> Result<()> {
     let available = fs::read_to_string(folder.join("cgroup.controllers")).unwrap_or_default();
-    let wanted: Vec<String> = available
+    let controllers: Vec<String> = available
         .split_whitespace()
         .map(|name| format!("+{name}"))
         .collect();
-    if wanted.is_empty() {
+    if controllers.is_empty() {
         return Ok(());
     }
     let file = folder.join("cgroup.subtree_control");
-    fs::write(&file, wanted.join(" ")).with_context(|| format!("write {}", file.display()))
+    fs::write(&file, controllers.join(" ")).with_context(|| format!("write {}", file.display()))
 }
 
 #[cfg(test)]

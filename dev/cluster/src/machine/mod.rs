@@ -1,5 +1,5 @@
-//! What clusters have on the machine outside of their folders, mostly in the kernel: named by the
-//! cluster, so that it is found again by whoever takes the cluster down.
+//! Host resources outside a cluster's directory, mostly in the kernel. They are named after the
+//! cluster so that `down` can find them.
 
 pub mod cgroup;
 pub mod mounts;

@@ -1,4 +1,4 @@
-//! Mounts and loop devices of files, found by the folder that they lie in.
+//! Finds and releases the mounts and loop devices under a directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,10 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::process::run;
 
-/// Unmounts all below the folder, inner mounts first, and detaches the loop devices of files in it.
+/// Unmounts everything under `folder`, innermost first, and detaches its files' loop devices.
+///
+/// # Errors
+/// Mounts or loop devices cannot be listed, or a mount remains after three attempts.
 pub fn release(folder: &Path) -> Result<()> {
     for _ in 0..3 {
         let mounts = mounts_below(folder)?;
@@ -15,7 +18,7 @@ pub fn release(folder: &Path) -> Result<()> {
             break;
         }
         for path in mounts.iter().rev() {
-            // The mount may have gone with another one; what stays is seen in the next turn.
+            // An earlier unmount may have removed this mount too. The next pass retries the rest.
             if run("umount", [path]).is_err() {
                 let _ = run("umount", [Path::new("--lazy"), path]);
             }
@@ -25,13 +28,16 @@ pub fn release(folder: &Path) -> Result<()> {
         bail!("{} cannot be unmounted", path.display());
     }
     for device in loops_below(folder)? {
-        // Most are detached by the kernel with their last mount.
+        // Ignore errors: the kernel detaches most loop devices with their last unmount.
         let _ = run("losetup", ["--detach", &device]);
     }
     Ok(())
 }
 
 /// Makes the folder a mount point whose later submounts propagate into containers. Idempotent.
+///
+/// # Errors
+/// The mount table is unreadable, or `mount` fails.
 pub fn make_shared(folder: &Path) -> Result<()> {
     // Nodes start in parallel.
     static LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
@@ -43,7 +49,10 @@ pub fn make_shared(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The places of mounts in the folder, outer mounts first.
+/// Returns the mount points under `folder`, outermost first.
+///
+/// # Errors
+/// The mount table is unreadable.
 pub fn mounts_below(folder: &Path) -> Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("read the mount table")?;
     let points = table.lines().filter_map(|line| line.split(' ').nth(4));
@@ -61,6 +70,9 @@ pub fn mounts_below(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// The loop devices of files in the folder.
+///
+/// # Errors
+/// `losetup` fails.
 pub fn loops_below(folder: &Path) -> Result<Vec<String>> {
     let list = run("losetup", ["--noheadings", "--output", "NAME,BACK-FILE"])?;
     let mut found = Vec::new();

@@ -1,9 +1,9 @@
-//! The cluster's network: namespaces joined by a bridge, and no way out.
+//! The cluster's isolated network: network namespaces connected by a bridge.
 //!
-//! The control plane's namespace holds the bridge; each node's namespace is tied to it by a veth
-//! pair. One more pair leads to the machine, for kubectl. Nothing is forwarded over it, and no
-//! namespace has a default route, so nothing in the cluster can reach beyond the cluster. Every
-//! function here can be repeated.
+//! The bridge is in the control plane's namespace, and a veth pair attaches each node to it.
+//! Another veth pair connects to the host, for kubectl. That pair forwards no traffic and no
+//! namespace has a default route, so the cluster cannot reach external networks. All functions are
+//! idempotent.
 
 use std::path::Path;
 
@@ -13,7 +13,10 @@ use crate::layout::{CONTROL_PLANE, Layout, Node, SERVICES};
 use crate::machine::slots::Slot;
 use crate::process::run;
 
-/// Makes the control plane's namespace and its pair towards the machine.
+/// Creates the control plane's namespace and its veth pair to the host.
+///
+/// # Errors
+/// `ip` or `sysctl` fails.
 pub fn ensure_control_plane(layout: &Layout, slot: Slot) -> Result<()> {
     let network = layout.network();
     ensure_namespace(&network)?;
@@ -26,7 +29,7 @@ pub fn ensure_control_plane(layout: &Layout, slot: Slot) -> Result<()> {
     ip(&format!("-n {network} link set br0 up"))?;
     let device = slot.device();
     if !link_exists(&network, "uplink")? {
-        // Its other end may be left from a namespace that is gone.
+        // The host's end of the pair may be left over from a deleted namespace.
         let _ = ip(&format!("link delete {device}"));
         ip(&format!(
             "link add {device} type veth peer name uplink netns {network}"
@@ -45,7 +48,10 @@ pub fn ensure_control_plane(layout: &Layout, slot: Slot) -> Result<()> {
     set_forwarding(&network, 0)
 }
 
-/// Makes a node's namespace and ties it to the bridge.
+/// Creates a node's namespace and attaches it to the bridge.
+///
+/// # Errors
+/// `ip` or `sysctl` fails.
 pub fn ensure_node(node: &Node) -> Result<()> {
     let (outer, inner) = (node.layout.network(), node.network());
     ensure_namespace(&inner)?;
@@ -64,7 +70,10 @@ pub fn ensure_node(node: &Node) -> Result<()> {
     set_forwarding(&inner, 1)
 }
 
-/// Connects a node, or connects it again: a link that was down has lost its routes.
+/// Brings a node's link up and restores its routes, which are lost when the link goes down.
+///
+/// # Errors
+/// `ip` fails.
 pub fn connect(node: &Node) -> Result<()> {
     let (outer, inner) = (node.layout.network(), node.network());
     ip(&format!("-n {outer} link set {} up", node.name))?;
@@ -74,8 +83,8 @@ pub fn connect(node: &Node) -> Result<()> {
         node.pods(),
         node.address()
     ))?;
-    // A program on the node may call a Service. The rules of kube-proxy choose where it really
-    // goes, but only after a route was found.
+    // Processes on the node need a route to the Service CIDR, because kube-proxy's rules rewrite
+    // the destination only after a successful route lookup.
     ip(&format!(
         "-n {inner} route replace {SERVICES} via {CONTROL_PLANE}"
     ))?;
@@ -84,12 +93,15 @@ pub fn connect(node: &Node) -> Result<()> {
     })
 }
 
-/// Loses what the node's pods send to others, without telling them.
+/// Silently drops traffic from `node` to pods on other nodes.
+///
+/// # Errors
+/// `ip` fails.
 pub fn mute(node: &Node) -> Result<()> {
     set_routes(node, |other| format!("blackhole {}", other.pods()))
 }
 
-/// Sets the node's routes to the pods of others.
+/// Sets the node's routes to the pod CIDRs of the other nodes.
 fn set_routes(node: &Node, route: impl Fn(&Node) -> String) -> Result<()> {
     let nodes = node.layout.nodes();
     let mut others = nodes.iter().filter(|other| other.name != node.name);
@@ -99,7 +111,10 @@ fn set_routes(node: &Node, route: impl Fn(&Node) -> String) -> Result<()> {
     })
 }
 
-/// Cuts a node off, without telling it.
+/// Disconnects a node by taking its bridge port down.
+///
+/// # Errors
+/// `ip` fails.
 pub fn disconnect(node: &Node) -> Result<()> {
     ip(&format!(
         "-n {} link set {} down",
@@ -109,7 +124,10 @@ pub fn disconnect(node: &Node) -> Result<()> {
     .map(drop)
 }
 
-/// Removes all namespaces of the cluster, and with them the pairs.
+/// Removes the cluster's network namespaces and their veth pairs.
+///
+/// # Errors
+/// `ip` fails.
 pub fn remove(layout: &Layout, slot: Option<Slot>) -> Result<()> {
     if let Some(slot) = slot
         && Path::new("/sys/class/net").join(slot.device()).exists()
@@ -144,6 +162,10 @@ fn ensure_namespace(name: &str) -> Result<()> {
     ip(&format!("-n {name} link set lo up")).map(drop)
 }
 
+/// Whether `device` exists in the network namespace `network`.
+///
+/// # Errors
+/// `ip` fails, for example because the namespace does not exist.
 pub fn link_exists(network: &str, device: &str) -> Result<bool> {
     let links = ip(&format!("-n {network} -o link show"))?;
     Ok(links.lines().any(|line| {
@@ -152,7 +174,10 @@ pub fn link_exists(network: &str, device: &str) -> Result<bool> {
     }))
 }
 
-/// Settings below /proc/sys/net belong to the namespace of who writes them.
+/// Sets `net.ipv4.ip_forward` in `network`. The setting must be written from inside that namespace.
+///
+/// # Errors
+/// `nsenter` or `sysctl` fails.
 pub fn set_forwarding(network: &str, value: u8) -> Result<()> {
     let network = format!("--net=/run/netns/{network}");
     let setting = format!("net/ipv4/ip_forward={value}");
@@ -160,6 +185,9 @@ pub fn set_forwarding(network: &str, value: u8) -> Result<()> {
 }
 
 /// Runs `ip` with arguments that are separated by single spaces.
+///
+/// # Errors
+/// `ip` cannot be started or fails.
 pub fn ip(arguments: &str) -> Result<String> {
     run("ip", arguments.split(' '))
 }

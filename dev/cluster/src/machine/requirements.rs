@@ -1,5 +1,4 @@
-//! What the machine must have for a cluster: root, the container runtime, and the tools for
-//! networks and file systems.
+//! Host prerequisites for a cluster: root, a container runtime, and network and file system tools.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +9,9 @@ use crate::layout::checkout;
 use crate::process::{capture, find};
 
 /// Runs `dev/preflight` for the local cluster, and returns its list of changes to the host.
+///
+/// # Errors
+/// The host does not meet a prerequisite.
 pub fn check() -> Result<String> {
     let mut preflight = Command::new(checkout().join("dev/preflight"));
     capture(preflight.arg("cluster").env("CLUSTER", "local"))
@@ -25,11 +27,14 @@ pub fn listed(purpose: &str) -> Vec<(&'static str, &'static str)> {
     .collect()
 }
 
-/// The folder of the network plug-ins, which differs between distributions.
+/// Returns the CNI plugin directory, which differs between distributions.
+///
+/// # Errors
+/// The `ptp` plugin is not installed.
 pub fn network_plugins() -> Result<PathBuf> {
     let plugin = find("ptp");
     let folder = plugin.as_deref().and_then(Path::parent);
     folder
         .map(Path::to_owned)
-        .context("the network plug-in ptp is absent")
+        .context("the CNI plugin ptp is not installed: run `make preflight`")
 }

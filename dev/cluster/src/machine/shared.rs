@@ -1,8 +1,6 @@
-//! What clusters change on the machine outside of their own folders, and how it is put back when
-//! the last one goes.
+//! Host state that all clusters share. It is restored when the last cluster is removed.
 //!
-//! The kubelet insists on some kernel settings and on some folders in `/var`; they are shared by
-//! all clusters.
+//! The kubelet requires certain sysctl values and fixed directories under `/var`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,22 +12,25 @@ use crate::files::write;
 use crate::layout::Node;
 use crate::machine::requirements::listed;
 
-const REMEMBERED: &str = "/run/backlot/kernel.json";
+const SAVED_SYSCTLS: &str = "/run/backlot/kernel.json";
 /// The sockets of containers' shims.
 const SHIMS: &str = "/run/containerd/s";
-/// What network plug-ins remember of every pod.
+/// The cached CNI result of each pod.
 const NETWORK_RESULTS: &str = "/var/lib/cni/results";
 /// Links to the logs of all containers.
 const LOG_LINKS: &str = "/var/log/containers";
 const DEVICE_PLUGINS: &str = "/var/lib/kubelet/device-plugins";
 
-/// Remembers the kernel's settings before the first cluster changes them.
-pub fn remember() -> Result<()> {
-    let file = Path::new(REMEMBERED);
+/// Saves the host's sysctl values before the first cluster changes them.
+///
+/// # Errors
+/// The state file cannot be written.
+pub fn save_sysctls() -> Result<()> {
+    let file = Path::new(SAVED_SYSCTLS);
     if file.exists() {
         return Ok(());
     }
-    let read = |name: &str| Some((name.to_owned(), fs::read_to_string(setting(name)).ok()?));
+    let read = |name: &str| Some((name.to_owned(), fs::read_to_string(sysctl_path(name)).ok()?));
     let settings: BTreeMap<String, String> = listed("sysctl")
         .iter()
         .filter_map(|(name, _)| read(name))
@@ -37,15 +38,18 @@ pub fn remember() -> Result<()> {
     write(file, serde_json::to_string_pretty(&settings)?)
 }
 
-/// Puts back what was before the first cluster.
+/// Restores the saved sysctl values and removes the shared directories.
+///
+/// # Errors
+/// The state file is invalid, a sysctl cannot be written, or a file cannot be removed.
 pub fn restore() -> Result<()> {
-    if let Ok(content) = fs::read(REMEMBERED) {
+    if let Ok(content) = fs::read(SAVED_SYSCTLS) {
         let settings: BTreeMap<String, String> =
-            serde_json::from_slice(&content).with_context(|| format!("read {REMEMBERED}"))?;
+            serde_json::from_slice(&content).with_context(|| format!("read {SAVED_SYSCTLS}"))?;
         for (name, value) in settings {
-            fs::write(setting(&name), value).with_context(|| format!("restore {name}"))?;
+            fs::write(sysctl_path(&name), value).with_context(|| format!("restore {name}"))?;
         }
-        fs::remove_file(REMEMBERED).with_context(|| format!("remove {REMEMBERED}"))?;
+        fs::remove_file(SAVED_SYSCTLS).with_context(|| format!("remove {SAVED_SYSCTLS}"))?;
     }
     if Path::new(DEVICE_PLUGINS).exists() {
         fs::remove_dir_all(DEVICE_PLUGINS).with_context(|| format!("remove {DEVICE_PLUGINS}"))?;
@@ -59,22 +63,25 @@ pub fn restore() -> Result<()> {
         SHIMS,
         "/run/containerd",
     ] {
-        // They stay where something else uses them.
+        // Directories that other software uses are not empty, and are kept.
         let _ = fs::remove_dir(folder);
     }
     Ok(())
 }
 
-/// Removes what a node, whose processes are dead, left in the machine's folders.
-pub fn forget(node: &Node) -> Result<()> {
-    for path in left_by(node) {
+/// Removes a node's files from the shared directories. The node's processes must have exited.
+///
+/// # Errors
+/// A file cannot be removed.
+pub fn remove_node_files(node: &Node) -> Result<()> {
+    for path in node_files(node) {
         fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
     }
     Ok(())
 }
 
-/// Files in the machine's folders that belong to a node.
-pub fn left_by(node: &Node) -> Vec<PathBuf> {
+/// Returns the node's files in the shared directories.
+pub fn node_files(node: &Node) -> Vec<PathBuf> {
     let mut found = shim_sockets(
         &node
             .directory()
@@ -91,7 +98,7 @@ pub fn left_by(node: &Node) -> Vec<PathBuf> {
     found
 }
 
-/// containerd names its shims' sockets by a hash and notes each name beside the container.
+/// Returns the shim sockets. Their names are hashes, which containerd records with each container.
 fn shim_sockets(containers: &Path) -> Vec<PathBuf> {
     entries(containers)
         .filter_map(|container| fs::read_to_string(container.join("address")).ok())
@@ -110,6 +117,6 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         .map(|entry| entry.path())
 }
 
-fn setting(name: &str) -> PathBuf {
+fn sysctl_path(name: &str) -> PathBuf {
     Path::new("/proc/sys").join(name.replace('.', "/"))
 }

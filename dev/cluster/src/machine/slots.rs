@@ -1,8 +1,7 @@
-//! Slots: a small number for every cluster of this machine, from which its addresses towards the
-//! machine derive.
+//! Assigns each cluster a slot: a small number that determines its host-facing IP addresses.
 //!
-//! Slots are kept in `/run`, as what they number: both end with the machine's uptime. A lock file
-//! orders those who take one.
+//! Slots are stored in `/run`, so they disappear at reboot together with the network devices. A
+//! lock file serializes allocation.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
@@ -10,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::files::{exclusive, write};
+use crate::files::{lock_exclusive, write};
 use crate::layout::Layout;
 
 const FOLDER: &str = "/run/backlot";
-/// A /24 of documentation addresses, cut into /30s.
+/// Number of /30 subnets in the documentation range 198.51.100.0/24.
 const SLOTS: u8 = 64;
 
 /// The number of a cluster.
@@ -37,7 +36,10 @@ impl Slot {
         format!("backlot{}", self.0)
     }
 
-    /// The cluster's slot; a free one is taken when it has none.
+    /// Returns the cluster's slot, and allocates one if needed.
+    ///
+    /// # Errors
+    /// No slot is free, the name is used by another cache, or the slot cannot be recorded.
     pub fn take(layout: &Layout) -> Result<Self> {
         let _lock = lock()?;
         check_name(layout)?;
@@ -45,7 +47,10 @@ impl Slot {
             return Ok(slot);
         }
         let Some(number) = (0..SLOTS).find(|number| owner(*number).is_none()) else {
-            bail!("{SLOTS} clusters run on this machine: take one down")
+            bail!(
+                "the limit of {SLOTS} clusters is reached: remove one with `cargo xtask cluster \
+                 down`"
+            )
         };
         write(&file(number), layout.directory.display().to_string())?;
         Ok(Self(number))
@@ -63,7 +68,10 @@ impl Slot {
         (0..SLOTS).any(|number| owner(number).is_some())
     }
 
-    /// Gives the slot back.
+    /// Frees the slot.
+    ///
+    /// # Errors
+    /// The lock cannot be acquired or the slot's file cannot be removed.
     pub fn release(self) -> Result<()> {
         let _lock = lock()?;
         let path = file(self.0);
@@ -71,19 +79,24 @@ impl Slot {
     }
 }
 
-/// The slot of a cluster that must run.
+/// Returns the slot of a running cluster.
+///
+/// # Errors
+/// The cluster is not running.
 pub fn running(layout: &Layout) -> Result<Slot> {
     match Slot::of(layout) {
         Some(slot) => Ok(slot),
         None => bail!(
-            "cluster {} does not run: start it with `cargo xtask cluster up --name {0}`",
+            "cluster {} is not running: start it with `cargo xtask cluster up --name {0}`",
             layout.name
         ),
     }
 }
 
-/// Refuses to work on a cluster when one of the same name belongs to another cache: their names in
-/// the kernel would be the same.
+/// Checks that the cluster's name is unique on the host, because kernel resources are named by it.
+///
+/// # Errors
+/// A cluster with the same name is running from a different cache directory.
 pub fn check_name(layout: &Layout) -> Result<()> {
     let other = (0..SLOTS).filter_map(owner).find(|folder| {
         folder.file_name() == layout.directory.file_name() && *folder != layout.directory
@@ -91,7 +104,7 @@ pub fn check_name(layout: &Layout) -> Result<()> {
     match other {
         Some(folder) => bail!(
             "another cluster named {} runs on this machine, in {}: choose another --name, or set \
-             BACKLOT_CACHE as that one has it",
+             BACKLOT_CACHE to that cluster's cache",
             layout.name,
             folder.display()
         ),
@@ -109,7 +122,7 @@ fn file(number: u8) -> PathBuf {
 }
 
 fn lock() -> Result<File> {
-    exclusive(&Path::new(FOLDER).join("lock"))
+    lock_exclusive(&Path::new(FOLDER).join("lock"))
 }
 
 #[cfg(test)]
@@ -117,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_has_addresses_of_its_own_in_one_slash_30() {
+    fn every_slot_has_its_own_subnet() {
         for number in 0..SLOTS {
             let slot = Slot(number);
             let [machine, server] =

@@ -1,7 +1,7 @@
-//! Building the programs of the cluster from source, once per version of that source.
+//! Builds the cluster's Go programs from source.
 //!
-//! What was built is kept in the cache under a hash of its source, module versions and Go version;
-//! it is complete or absent.
+//! Builds are cached under a hash of the source, the module versions and the Go version. A cache
+//! entry is created atomically.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::files::{digest, exclusive};
+use crate::files::{digest, lock_exclusive};
 use crate::layout::{cache, checkout};
 use crate::process::{capture, run};
 use crate::progress::{note, seconds};
@@ -19,7 +19,7 @@ use crate::progress::{note, seconds};
 /// The version that the Kubernetes programs report; `dev/kubernetes/go.mod` requires the same.
 const SOURCE_VERSION: &str = "v1.34.4";
 
-/// File among the programs with the definitions of volume snapshots.
+/// Name of the file with the volume snapshot CRDs, which is stored next to the programs.
 pub const SNAPSHOT_DEFINITIONS: &str = "volume-snapshots.yaml";
 
 /// Packages of a Go module in `dev/` that are built together.
@@ -28,7 +28,7 @@ pub struct Build {
     name: &'static str,
     module: &'static str,
     packages: &'static [&'static str],
-    /// Other names of the program that is named after the module.
+    /// Symbolic links to create to the multi-call binary, which is named after the module.
     links: &'static [&'static str],
     compiler_flags: &'static str,
 }
@@ -100,11 +100,14 @@ impl Build {
     }
 
     /// Builds the programs unless they are cached, and returns their files.
+    ///
+    /// # Errors
+    /// Go is missing, the build fails, or the cache is unavailable.
     pub fn ensure(&self) -> Result<Vec<PathBuf>> {
         let target = self.target()?;
         if !target.is_dir() {
             // One build at a time: concurrent builds would each compile the shared dependencies.
-            let _lock = exclusive(&cache()?.join("build.lock"))?;
+            let _lock = lock_exclusive(&cache()?.join("build.lock"))?;
             if !target.is_dir() {
                 self.build_into(&target)?;
             }
@@ -115,6 +118,9 @@ impl Build {
     }
 
     /// Downloads the module's dependencies unless the programs are cached.
+    ///
+    /// # Errors
+    /// Go is missing or the download fails.
     pub fn download(&self) -> Result<()> {
         if !self.target()?.is_dir() {
             // Go limits parallel downloads to GOMAXPROCS.
@@ -139,27 +145,26 @@ impl Build {
     }
 
     fn build_into(&self, target: &Path) -> Result<()> {
-        let unfinished = target.with_extension("unfinished");
-        if unfinished.exists() {
-            fs::remove_dir_all(&unfinished)
-                .with_context(|| format!("remove {}", unfinished.display()))?;
+        let staging = target.with_extension("unfinished");
+        if staging.exists() {
+            fs::remove_dir_all(&staging)
+                .with_context(|| format!("remove {}", staging.display()))?;
         }
-        fs::create_dir_all(&unfinished)
-            .with_context(|| format!("create {}", unfinished.display()))?;
-        compile(self, &self.source(), &unfinished)?;
+        fs::create_dir_all(&staging).with_context(|| format!("create {}", staging.display()))?;
+        compile(self, &self.source(), &staging)?;
         if self.name == STORAGE_EXTRAS.name {
-            copy_definitions(&self.source(), &unfinished)?;
+            copy_snapshot_crds(&self.source(), &staging)?;
         }
         for link in self.links {
-            std::os::unix::fs::symlink(self.module, unfinished.join(link))
+            std::os::unix::fs::symlink(self.module, staging.join(link))
                 .with_context(|| format!("link {link}"))?;
         }
-        fs::rename(&unfinished, target).with_context(|| format!("move to {}", target.display()))
+        fs::rename(&staging, target).with_context(|| format!("move to {}", target.display()))
     }
 }
 
-/// The definitions of volume snapshots are those of the module from which their controller is built.
-fn copy_definitions(source: &Path, target: &Path) -> Result<()> {
+/// Copies the volume snapshot CRDs from the Go module, so that they match the controller's version.
+fn copy_snapshot_crds(source: &Path, target: &Path) -> Result<()> {
     let module = "github.com/kubernetes-csi/external-snapshotter/client/v8";
     let folder = capture(go(source, "list").args(["-m", "-f", "{{.Dir}}", module]))?;
     let read = |kind| {
@@ -176,11 +181,10 @@ fn copy_definitions(source: &Path, target: &Path) -> Result<()> {
     ];
     let all = kinds.into_iter().map(read).collect::<Result<Vec<_>>>()?;
     fs::write(target.join(SNAPSHOT_DEFINITIONS), all.join("\n---\n"))
-        .context("write the definitions")
+        .context("write the volume snapshot CRDs")
 }
 
-/// Go in the module's folder. The settings are ours and not the user's, so that the same source
-/// gives the same programs.
+/// Builds a `go` command in `source`. It overrides the user's settings to keep builds reproducible.
 fn go(source: &Path, command: &str) -> Command {
     let mut go = Command::new("go");
     go.current_dir(source)
@@ -190,9 +194,9 @@ fn go(source: &Path, command: &str) -> Command {
     go
 }
 
-/// Runs the compiler, which names every package that it works on, and shows how far it is.
+/// Runs `go build -v` and reports progress by counting the packages that it prints.
 fn compile(build: &Build, source: &Path, target: &Path) -> Result<()> {
-    const EVERY: Duration = Duration::from_secs(10);
+    const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
     let started = Instant::now();
     note(&format!("building {} from source", build.name));
     let packages = capture(go(source, "list").arg("-deps").args(build.packages))?
@@ -214,7 +218,7 @@ fn compile(build: &Build, source: &Path, target: &Path) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .context("start go")?;
-    let (mut compiled, mut shown, mut messages) = (0_u32, Instant::now(), Vec::new());
+    let (mut compiled, mut last_report, mut messages) = (0_u32, Instant::now(), Vec::new());
     for line in child
         .stderr
         .take()
@@ -228,13 +232,13 @@ fn compile(build: &Build, source: &Path, target: &Path) -> Result<()> {
             continue;
         }
         compiled += 1;
-        if shown.elapsed() > EVERY {
+        if last_report.elapsed() > PROGRESS_INTERVAL {
             let time = seconds(started.elapsed());
             note(&format!(
                 "  {}: {compiled} of at most {packages} packages compiled, {time} ({line})",
                 build.name
             ));
-            shown = Instant::now();
+            last_report = Instant::now();
         }
     }
     let status = child.wait().context("wait for go")?;
@@ -249,7 +253,7 @@ fn compile(build: &Build, source: &Path, target: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Identifies all that goes into the programs: sources, locked versions, compiler, its arguments.
+/// Hashes all build inputs: sources, locked versions, the compiler version and its flags.
 fn hash(build: &Build, source: &Path, go: &str) -> Result<String> {
     let mut files = Vec::new();
     collect(source, &mut files)?;

@@ -1,6 +1,6 @@
-//! The cluster's certificate authority and the identities that it signs, each with a kubeconfig.
+//! The cluster's certificate authority (CA), and the certificates and kubeconfigs that it issues.
 //!
-//! What exists is kept: a certificate is made once per cluster, valid for ten years.
+//! Each certificate is created once per cluster and is valid until 2044.
 
 use std::fs;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use rcgen::{
 use crate::files::write;
 use crate::layout::{API_SERVICE, CONTROL_PLANE, Layout};
 
-/// The group that may do everything.
+/// The Kubernetes group with unrestricted access.
 pub const ADMINISTRATORS: &str = "system:masters";
 
 /// A certificate and its key, in files.
@@ -27,20 +27,27 @@ pub struct Identity {
     pub key: PathBuf,
 }
 
-/// The authority of one cluster.
+/// The CA of a cluster.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    /// Reads the authority, or founds it.
+impl CertificateAuthority {
+    /// Loads the cluster's CA, and creates it if needed.
+    ///
+    /// # Errors
+    /// The CA cannot be generated, stored or parsed.
     pub fn open(layout: &Layout) -> Result<Self> {
         Self::open_in(layout.certificates(), "backlot-development-cluster")
     }
 
-    /// The authority by which aggregated API servers know the API server. It must not be that of users.
+    /// Loads or creates the CA with which aggregated API servers authenticate the API server. It
+    /// must differ from the CA for user certificates.
+    ///
+    /// # Errors
+    /// The CA cannot be generated, stored or parsed.
     pub fn front_proxy(&self) -> Result<Self> {
         Self::open_in(self.directory.join("front-proxy"), "backlot-front-proxy")
     }
@@ -48,7 +55,7 @@ impl Authority {
     fn open_in(directory: PathBuf, name: &str) -> Result<Self> {
         let files = identity(&directory, "ca");
         if !files.certificate.exists() {
-            let key = KeyPair::generate().context("make the authority's key")?;
+            let key = KeyPair::generate().context("generate the CA key")?;
             let mut params = params(name, None);
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.key_usages = vec![
@@ -58,26 +65,29 @@ impl Authority {
             ];
             let certificate = params
                 .self_signed(&key)
-                .context("sign the authority's certificate")?;
+                .context("sign the CA certificate")?;
             store(&files, &certificate.pem(), &key.serialize_pem())?;
         }
-        let key = KeyPair::from_pem(&read(&files.key)?).context("read the authority's key")?;
+        let key = KeyPair::from_pem(&read(&files.key)?).context("read the CA key")?;
         let issuer = Issuer::from_ca_cert_pem(&read(&files.certificate)?, key)
-            .context("read the authority's certificate")?;
+            .context("read the CA certificate")?;
         Ok(Self { directory, issuer })
     }
 
-    /// The authority's own files.
+    /// Returns the paths of the CA's certificate and key.
     pub fn files(&self) -> Identity {
         identity(&self.directory, "ca")
     }
 
-    /// The keys that sign and check service account tokens: private, public.
+    /// Returns the paths of the private and public key for service account tokens.
+    ///
+    /// # Errors
+    /// The keys are missing and cannot be created.
     pub fn token_keys(&self) -> Result<(PathBuf, PathBuf)> {
         let [private, public] =
             ["key", "pub"].map(|kind| self.directory.join(format!("service-accounts.{kind}")));
         if !public.exists() {
-            let key = KeyPair::generate().context("make the token key")?;
+            let key = KeyPair::generate().context("generate the token key")?;
             write(&private, key.serialize_pem())?;
             write(&public, key.public_key_pem())?;
         }
@@ -85,7 +95,10 @@ impl Authority {
     }
 
     /// The API server's certificate.
-    pub fn api_server(&self, outside: IpAddr) -> Result<Identity> {
+    ///
+    /// # Errors
+    /// The certificate is missing and cannot be issued.
+    pub fn api_server(&self, external_address: IpAddr) -> Result<Identity> {
         let mut names: Vec<String> = [
             "kubernetes",
             "kubernetes.default",
@@ -96,14 +109,14 @@ impl Authority {
         .map(String::from)
         .to_vec();
         names.extend([
-            outside.to_string(),
+            external_address.to_string(),
             CONTROL_PLANE.to_string(),
             API_SERVICE.to_string(),
             "127.0.0.1".to_owned(),
         ]);
-        // The address depends on the slot, which is another one after a restart of the machine.
+        // The file name includes the address, because the slot can change after a reboot.
         self.issue(
-            &format!("kube-apiserver-{outside}"),
+            &format!("kube-apiserver-{external_address}"),
             "kube-apiserver",
             None,
             &names,
@@ -111,6 +124,9 @@ impl Authority {
     }
 
     /// A kubelet's server certificate.
+    ///
+    /// # Errors
+    /// The certificate is missing and cannot be issued.
     pub fn kubelet_server(&self, node: &str, address: IpAddr) -> Result<Identity> {
         self.issue(
             &format!("{node}-server"),
@@ -121,11 +137,17 @@ impl Authority {
     }
 
     /// A client's certificate: `user` in `group`.
+    ///
+    /// # Errors
+    /// The certificate is missing and cannot be issued.
     pub fn client(&self, file: &str, user: &str, group: &str) -> Result<Identity> {
         self.issue(file, user, Some(group), &[])
     }
 
-    /// A kubeconfig with a client's certificate in it, and the files that it was made from.
+    /// Writes a kubeconfig with an embedded client certificate and returns its path.
+    ///
+    /// # Errors
+    /// The certificate cannot be issued or the kubeconfig cannot be written.
     pub fn kubeconfig(&self, user: &str, group: &str, server: IpAddr) -> Result<PathBuf> {
         let file = user.replace(':', "-");
         let path = self.directory.join(format!("{file}.kubeconfig"));
@@ -134,7 +156,10 @@ impl Authority {
         Ok(path)
     }
 
-    /// The text of a kubeconfig. JSON is YAML.
+    /// Returns the content of a kubeconfig as JSON, which is valid YAML.
+    ///
+    /// # Errors
+    /// The client certificate cannot be issued, or a certificate or key cannot be read.
     pub fn kubeconfig_text(
         &self,
         file: &str,
@@ -173,7 +198,7 @@ impl Authority {
         if files.certificate.exists() {
             return Ok(files);
         }
-        let key = KeyPair::generate().with_context(|| format!("make the key of {user}"))?;
+        let key = KeyPair::generate().with_context(|| format!("generate the key of {user}"))?;
         let mut params = params(user, group);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -182,7 +207,7 @@ impl Authority {
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
             params.subject_alt_names = CertificateParams::new(names.to_vec())
-                .context("names of a certificate")?
+                .context("parse the certificate's subject alternative names")?
                 .subject_alt_names;
         }
         let certificate = params
@@ -213,7 +238,7 @@ fn identity(directory: &Path, file: &str) -> Identity {
     }
 }
 
-/// The certificate is written last: where it is, the key is too.
+/// Writes the key first, so that an existing certificate always has its key.
 fn store(files: &Identity, certificate: &str, key: &str) -> Result<()> {
     write(&files.key, key)?;
     write(&files.certificate, certificate)

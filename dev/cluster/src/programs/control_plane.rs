@@ -1,5 +1,5 @@
-//! The control plane: etcd, the API server, controllers, scheduler; and, beside them, DNS and the
-//! storage controllers, which need no node to run on.
+//! The control plane: etcd, the API server, the controller manager and the scheduler. DNS and the
+//! storage controllers also run here, because they need no node.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -15,17 +15,17 @@ use crate::layout::{CONTROL_PLANE, Layout, SERVICES};
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::slots::Slot;
 use crate::process::run;
-use crate::programs::certificates::{ADMINISTRATORS, Authority};
+use crate::programs::certificates::{ADMINISTRATORS, CertificateAuthority};
 use crate::programs::daemon::Daemon;
 use crate::progress::step;
 
 /// The name under which the control plane's programs run.
 pub const OWNER: &str = "control-plane";
 
-/// How the control plane is wanted.
+/// Options for starting the control plane.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Let etcd wait for the disk on every write: slower, and survives a power cut.
+    /// Enable fsync in etcd. Writes are slower but survive a power failure.
     #[arg(long)]
     pub fsync: bool,
     /// Do not build or start volume expansion and snapshots. A later `up` without this adds them.
@@ -33,7 +33,7 @@ pub struct Options {
     pub basic_storage: bool,
 }
 
-/// What the control plane is made of.
+/// The daemons of the control plane.
 #[derive(Debug)]
 pub struct ControlPlane {
     etcd: Daemon,
@@ -45,37 +45,40 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Writes the configuration and describes the programs.
+    /// Writes the configuration files and defines the daemons, without starting them.
+    ///
+    /// # Errors
+    /// A certificate or configuration file cannot be created.
     pub fn configure(
         layout: &Layout,
-        authority: &Authority,
+        ca: &CertificateAuthority,
         slot: Slot,
         options: Options,
     ) -> Result<Self> {
         Ok(Self {
             etcd: etcd(layout, options),
-            api_server: api_server(layout, authority, slot.api_server().into())?,
-            controllers: [
-                controller_manager(layout, authority)?,
-                scheduler(layout, authority)?,
-            ],
-            dns: dns(layout, authority)?,
-            storage: storage(layout, authority)?,
+            api_server: api_server(layout, ca, slot.api_server().into())?,
+            controllers: [controller_manager(layout, ca)?, scheduler(layout, ca)?],
+            dns: dns(layout, ca)?,
+            storage: storage(layout, ca)?,
         })
     }
 
-    /// Starts what the nodes need.
+    /// Starts etcd, the API server, the controller manager and the scheduler.
+    ///
+    /// # Errors
+    /// A daemon fails to start or to become ready.
     pub fn start(&self, layout: &Layout, hierarchies: &Hierarchies) -> Result<()> {
         step("etcd", || {
             self.etcd.ensure(layout, hierarchies)?;
             self.etcd
-                .wait_for(layout, "an answer", Duration::from_mins(1), || {
-                    answers(&layout.network(), 2379)
+                .wait_for(layout, "the client port", Duration::from_mins(1), || {
+                    is_listening(&layout.network(), 2379)
                 })
         })?;
         step("kube-apiserver", || {
             self.api_server.ensure(layout, hierarchies)?;
-            // Somebody may have paused it and gone.
+            // An earlier `pause-api` may have left the API server suspended.
             if let Some(pid) = self.api_server.pid(layout) {
                 kill(Pid::from_raw(pid), Signal::SIGCONT)?;
             }
@@ -95,13 +98,16 @@ impl ControlPlane {
         })
     }
 
-    /// Starts what makes the cluster whole: DNS and storage.
+    /// Starts DNS and the storage controllers.
+    ///
+    /// # Errors
+    /// A daemon fails to start or to become ready.
     pub fn start_addons(&self, layout: &Layout, hierarchies: &Hierarchies) -> Result<()> {
         step("CoreDNS", || {
             self.dns.ensure(layout, hierarchies)?;
             self.dns
-                .wait_for(layout, "an answer", Duration::from_mins(1), || {
-                    answers(&layout.network(), 8181)
+                .wait_for(layout, "the readiness port", Duration::from_mins(1), || {
+                    is_listening(&layout.network(), 8181)
                 })
         })?;
         step("storage: driver and its controllers", || {
@@ -109,7 +115,7 @@ impl ControlPlane {
                 daemon.ensure(layout, hierarchies)?;
                 if daemon.name == "csi-controller" {
                     let socket = layout.directory.join("csi/controller.sock");
-                    daemon.wait_for(layout, "its socket", Duration::from_secs(20), || {
+                    daemon.wait_for(layout, "the socket", Duration::from_secs(20), || {
                         socket.exists()
                     })?;
                 }
@@ -118,7 +124,7 @@ impl ControlPlane {
         })
     }
 
-    /// Every program, for the status.
+    /// Returns all daemons of the control plane.
     pub fn daemons(&self) -> Vec<&Daemon> {
         let mut all = vec![&self.etcd, &self.api_server, &self.dns];
         all.extend(&self.controllers);
@@ -127,8 +133,8 @@ impl ControlPlane {
     }
 }
 
-/// Whether a port takes connections. Asked from inside its network, where these ports are.
-pub fn answers(network: &str, port: u16) -> bool {
+/// Whether a process listens on the TCP port `port` in the network namespace `network`.
+pub fn is_listening(network: &str, port: u16) -> bool {
     let listening = run(
         "nsenter",
         [
@@ -172,12 +178,16 @@ fn etcd(layout: &Layout, options: Options) -> Daemon {
     daemon(layout, "etcd", "etcd", arguments)
 }
 
-fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result<Daemon> {
-    let server = authority.api_server(outside)?;
-    let client = authority.client("kubelet-client", "kube-apiserver", ADMINISTRATORS)?;
-    let root = authority.files();
-    let (signing, checking) = authority.token_keys()?;
-    let front_proxy = authority.front_proxy()?;
+fn api_server(
+    layout: &Layout,
+    ca: &CertificateAuthority,
+    external_address: IpAddr,
+) -> Result<Daemon> {
+    let server = ca.api_server(external_address)?;
+    let client = ca.client("kubelet-client", "kube-apiserver", ADMINISTRATORS)?;
+    let root = ca.files();
+    let (signing_key, verification_key) = ca.token_keys()?;
+    let front_proxy = ca.front_proxy()?;
     let proxy = front_proxy.client("client", "front-proxy", "front-proxy")?;
     write(
         &layout.authentication(),
@@ -197,7 +207,8 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
         "--authorization-mode=Node,RBAC".to_owned(),
         "--enable-admission-plugins=NodeRestriction".to_owned(),
         "--allow-privileged=true".to_owned(),
-        // Webhooks and aggregated API servers are called at their pods, for there is no kube-proxy here.
+        // Route to webhooks and aggregated API servers by pod IP, because the control plane has no
+        // kube-proxy.
         "--enable-aggregator-routing=true".to_owned(),
         "--kubelet-preferred-address-types=InternalIP".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
@@ -222,8 +233,8 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
         file("kubelet-certificate-authority", &root.certificate),
         file("kubelet-client-certificate", &client.certificate),
         file("kubelet-client-key", &client.key),
-        file("service-account-key-file", &checking),
-        file("service-account-signing-key-file", &signing),
+        file("service-account-key-file", &verification_key),
+        file("service-account-signing-key-file", &signing_key),
     ];
     Ok(daemon(
         layout,
@@ -233,16 +244,16 @@ fn api_server(layout: &Layout, authority: &Authority, outside: IpAddr) -> Result
     ))
 }
 
-/// The limits on requests are far above the defaults, which would hide how fast an operator is.
-const REQUESTS: [&str; 2] = ["--kube-api-qps=300", "--kube-api-burst=600"];
+/// Client rate limits. The much lower defaults would distort measurements of the operator.
+const RATE_LIMIT_FLAGS: [&str; 2] = ["--kube-api-qps=300", "--kube-api-burst=600"];
 
-fn controller_manager(layout: &Layout, authority: &Authority) -> Result<Daemon> {
-    let config = authority.kubeconfig(
+fn controller_manager(layout: &Layout, ca: &CertificateAuthority) -> Result<Daemon> {
+    let config = ca.kubeconfig(
         "system:kube-controller-manager",
         "system:kube-controller-manager",
         CONTROL_PLANE.into(),
     )?;
-    let root = authority.files();
+    let root = ca.files();
     let mut arguments = vec![
         format!("--kubeconfig={}", config.display()),
         "--bind-address=127.0.0.1".to_owned(),
@@ -252,13 +263,13 @@ fn controller_manager(layout: &Layout, authority: &Authority) -> Result<Daemon> 
         "--node-monitor-grace-period=20s".to_owned(),
         format!(
             "--service-account-private-key-file={}",
-            authority.token_keys()?.0.display()
+            ca.token_keys()?.0.display()
         ),
         format!("--root-ca-file={}", root.certificate.display()),
         format!("--cluster-signing-cert-file={}", root.certificate.display()),
         format!("--cluster-signing-key-file={}", root.key.display()),
     ];
-    arguments.extend(REQUESTS.map(String::from));
+    arguments.extend(RATE_LIMIT_FLAGS.map(String::from));
     Ok(daemon(
         layout,
         "kube-controller-manager",
@@ -267,8 +278,8 @@ fn controller_manager(layout: &Layout, authority: &Authority) -> Result<Daemon> 
     ))
 }
 
-fn scheduler(layout: &Layout, authority: &Authority) -> Result<Daemon> {
-    let config = authority.kubeconfig(
+fn scheduler(layout: &Layout, ca: &CertificateAuthority) -> Result<Daemon> {
+    let config = ca.kubeconfig(
         "system:kube-scheduler",
         "system:kube-scheduler",
         CONTROL_PLANE.into(),
@@ -278,7 +289,7 @@ fn scheduler(layout: &Layout, authority: &Authority) -> Result<Daemon> {
         "--bind-address=127.0.0.1".to_owned(),
         "--leader-elect=false".to_owned(),
     ];
-    arguments.extend(REQUESTS.map(String::from));
+    arguments.extend(RATE_LIMIT_FLAGS.map(String::from));
     Ok(daemon(
         layout,
         "kube-scheduler",
@@ -287,11 +298,10 @@ fn scheduler(layout: &Layout, authority: &Authority) -> Result<Daemon> {
     ))
 }
 
-fn dns(layout: &Layout, authority: &Authority) -> Result<Daemon> {
-    let kubeconfig = authority.kubeconfig("backlot:dns", ADMINISTRATORS, CONTROL_PLANE.into())?;
+fn dns(layout: &Layout, ca: &CertificateAuthority) -> Result<Daemon> {
+    let kubeconfig = ca.kubeconfig("backlot:dns", ADMINISTRATORS, CONTROL_PLANE.into())?;
     let corefile = layout.directory.join("Corefile");
-    // There is no outside, so every other name does not exist; to refuse the question instead would
-    // make clients try again.
+    // There is no upstream resolver. Other names return NXDOMAIN, because clients retry on REFUSED.
     let content = format!(
         ".:53 {{
     bind {CONTROL_PLANE}
@@ -323,15 +333,14 @@ fn dns(layout: &Layout, authority: &Authority) -> Result<Daemon> {
     })
 }
 
-fn storage(layout: &Layout, authority: &Authority) -> Result<Vec<Daemon>> {
+fn storage(layout: &Layout, ca: &CertificateAuthority) -> Result<Vec<Daemon>> {
     let socket = layout.directory.join("csi/controller.sock");
-    let kubeconfig =
-        authority.kubeconfig("backlot:storage", ADMINISTRATORS, CONTROL_PLANE.into())?;
+    let kubeconfig = ca.kubeconfig("backlot:storage", ADMINISTRATORS, CONTROL_PLANE.into())?;
     let driver = vec![
         format!("-directory={}", volumes(layout).display()),
         format!("-socket={}", socket.display()),
     ];
-    let sidecar = |more: &[&str]| {
+    let sidecar = |extra_flags: &[&str]| {
         let mut arguments = vec![
             format!("--csi-address={}", socket.display()),
             format!("--kubeconfig={}", kubeconfig.display()),
@@ -340,7 +349,7 @@ fn storage(layout: &Layout, authority: &Authority) -> Result<Vec<Daemon>> {
             "--retry-interval-start=200ms".to_owned(),
             "--retry-interval-max=10s".to_owned(),
         ];
-        arguments.extend(more.iter().map(ToString::to_string));
+        arguments.extend(extra_flags.iter().map(ToString::to_string));
         arguments
     };
     let mut daemons = vec![
@@ -359,7 +368,7 @@ fn storage(layout: &Layout, authority: &Authority) -> Result<Vec<Daemon>> {
     daemons.extend([
         daemon(layout, "csi-resizer", "csi-resizer", sidecar(&[])),
         daemon(layout, "csi-snapshotter", "csi-snapshotter", sidecar(&[])),
-        // It talks to no driver.
+        // The snapshot controller does not connect to a driver, so omit `--csi-address`.
         daemon(
             layout,
             "snapshot-controller",

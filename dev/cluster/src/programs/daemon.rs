@@ -1,7 +1,6 @@
-//! The programs that keep running: started apart from this one, found again by process id and start
-//! time.
+//! Long-running processes that are detached from the command that starts them.
 //!
-//! An id alone proves nothing, since ids are used again; the start time beside it does.
+//! A daemon is identified by its PID and start time, because PIDs are reused.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
@@ -18,7 +17,7 @@ use crate::files::{digest, write};
 use crate::layout::Layout;
 use crate::machine::cgroup::Hierarchies;
 
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A program to keep running.
 #[derive(Debug)]
@@ -27,11 +26,11 @@ pub struct Daemon {
     pub owner: String,
     /// The program's name, unique for its owner.
     pub name: String,
-    /// The network namespace that it lives in.
+    /// The network namespace in which the daemon runs.
     pub network: String,
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// The content of its configuration file, if it has one.
+    /// The content of the daemon's configuration file, if any.
     pub configuration: String,
 }
 
@@ -42,18 +41,20 @@ struct Record {
     fingerprint: String,
 }
 
-/// Whether a program was already there.
+/// Whether [`Daemon::ensure`] had to start the daemon.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Started {
-    /// It was started now.
+    /// This call started the daemon.
     Now,
-    /// It ran before, with the same arguments.
+    /// The daemon was already running with the same configuration.
     Before,
 }
 
 impl Daemon {
-    /// Starts the program unless it runs; one of another version, with other arguments or another
-    /// configuration is replaced.
+    /// Starts the daemon if needed. Restarts it if its binary, arguments or configuration changed.
+    ///
+    /// # Errors
+    /// The old process does not stop, or the new process cannot be started or recorded.
     pub fn ensure(&self, layout: &Layout, hierarchies: &Hierarchies) -> Result<Started> {
         if let Some(record) = self.running(layout) {
             if record.fingerprint == self.fingerprint() {
@@ -71,7 +72,7 @@ impl Daemon {
         let pid = self.spawn(layout, &hierarchies.membership(&group))?;
         let start = start_time(pid).with_context(|| {
             format!(
-                "{} ended at once: see {}",
+                "{} exited immediately: see {}",
                 self.name,
                 self.log(layout).display()
             )
@@ -86,17 +87,20 @@ impl Daemon {
     }
 
     /// Starts the program again if it has exited, and prints the end of its log.
+    ///
+    /// # Errors
+    /// The daemon cannot be restarted.
     pub fn restart_if_exited(&self, layout: &Layout, hierarchies: &Hierarchies) -> Result<()> {
         if !self.is_running(layout) {
-            let (name, owner, log) = (&self.name, &self.owner, self.end_of_log(layout));
+            let (name, owner, log) = (&self.name, &self.owner, self.log_tail(layout));
             eprintln!("\nwarning: restarting {name} of {owner}, which exited:\n{log}");
             self.ensure(layout, hierarchies)?;
         }
         Ok(())
     }
 
-    /// Kills what an interrupted start left: the same program in the same group, but in no record.
-    /// Others in the group are its children, such as the shims of containers, and go on.
+    /// Kills unrecorded instances of this program that an interrupted start left in its cgroup.
+    /// Other processes in the cgroup are children, such as container shims, and keep running.
     fn kill_unrecorded(&self, members: &[Pid]) -> Result<()> {
         for pid in members {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -104,7 +108,7 @@ impl Daemon {
             if self
                 .command
                 .first()
-                .is_some_and(|own| own.as_bytes() == program)
+                .is_some_and(|executable| executable.as_bytes() == program)
                 && let Some(start) = start_time(pid.as_raw())
             {
                 stop(pid.as_raw(), start)?;
@@ -122,8 +126,8 @@ impl Daemon {
             .append(true)
             .open(&log)
             .with_context(|| format!("open {}", log.display()))?;
-        // The shell joins the groups and becomes the program, so that nothing of it is ever
-        // outside. A session of its own keeps the program when the terminal goes away.
+        // The shell joins the cgroups before `exec`, so that no child process escapes them.
+        // `setsid` keeps the daemon running after the terminal closes.
         let mut script = String::new();
         for path in membership {
             // Writing to a string cannot fail.
@@ -134,7 +138,7 @@ impl Daemon {
             .args(["-c", &script, &self.network])
             .args(&self.command)
             .current_dir("/")
-            // Proxies and the like are settings of who calls, not of the cluster.
+            // The caller's environment, such as proxy settings, must not affect the cluster.
             .env_clear()
             .env(
                 "PATH",
@@ -142,18 +146,21 @@ impl Daemon {
             )
             .env("HOME", "/root")
             .stdin(Stdio::null())
-            .stdout(file.try_clone().context("share the log")?)
+            .stdout(file.try_clone().context("duplicate the log descriptor")?)
             .stderr(file)
             .spawn()
             .with_context(|| format!("start {}", self.name))?;
         i32::try_from(child.id()).context("process id")
     }
 
-    /// Waits until the program is of use; fails as soon as it ends, and shows the end of its log.
+    /// Waits until `ready` returns `true`.
+    ///
+    /// # Errors
+    /// The daemon exits or the timeout expires. The error includes the tail of the log.
     pub fn wait_for(
         &self,
         layout: &Layout,
-        what: &str,
+        description: &str,
         timeout: Duration,
         ready: impl Fn() -> bool,
     ) -> Result<()> {
@@ -161,20 +168,20 @@ impl Daemon {
         while !ready() {
             if !self.is_running(layout) {
                 bail!(
-                    "{} has ended while waiting for {what}:\n{}",
+                    "{} exited while waiting for {description}:\n{}",
                     self.name,
-                    self.end_of_log(layout)
+                    self.log_tail(layout)
                 );
             }
             if started.elapsed() > timeout {
                 bail!(
-                    "waited {} s for {what} of {}:\n{}",
+                    "waited {} s for {description} of {}:\n{}",
                     timeout.as_secs(),
                     self.name,
-                    self.end_of_log(layout)
+                    self.log_tail(layout)
                 );
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -189,7 +196,7 @@ impl Daemon {
         self.running(layout).map(|record| record.pid)
     }
 
-    /// Where the program's output goes.
+    /// Returns the path of the daemon's log file.
     pub fn log(&self, layout: &Layout) -> PathBuf {
         layout
             .logs()
@@ -202,8 +209,8 @@ impl Daemon {
         (start_time(record.pid) == Some(record.start)).then_some(record)
     }
 
-    /// Changes whenever the program has to be started anew. The program is called by a link, so
-    /// what it leads to counts.
+    /// Returns a hash that changes whenever the daemon must be restarted. The executable is a
+    /// symbolic link, so the hash includes its target.
     fn fingerprint(&self) -> String {
         let program = self.command.first().map(PathBuf::from).unwrap_or_default();
         let program = fs::canonicalize(&program).unwrap_or(program);
@@ -224,7 +231,7 @@ impl Daemon {
     }
 
     /// The last lines of the log, followed by its path.
-    pub fn end_of_log(&self, layout: &Layout) -> String {
+    pub fn log_tail(&self, layout: &Layout) -> String {
         let path = self.log(layout);
         let content = fs::read(&path).unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
@@ -243,16 +250,16 @@ fn stop(pid: i32, start: u64) -> Result<()> {
             Signal::SIGKILL
         };
         if started.elapsed() > Duration::from_secs(15) {
-            bail!("process {pid} does not end");
+            bail!("process {pid} did not exit within 15 s");
         }
-        // It may have ended just now.
+        // The process may have exited in the meantime.
         let _ = kill(Pid::from_raw(pid), signal);
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// When a living process was started, in clock ticks since the machine's start.
+/// Returns the start time of a live process, in clock ticks since boot.
 fn start_time(pid: i32) -> Option<u64> {
     parse_start_time(
         &fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat")).ok()?,
@@ -274,13 +281,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_start_time_is_found_behind_a_strange_program_name() {
+    fn start_time_is_parsed_despite_parentheses_in_the_name() {
         let stat = "7 (a ) b) S 1 7 7 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4711 99 1";
         assert_eq!(parse_start_time(stat), Some(4711));
     }
 
     #[test]
-    fn a_process_that_waits_to_be_reaped_is_not_alive() {
+    fn zombie_process_is_not_alive() {
         let stat = "7 (a) Z 1 7 7 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4711 99 1";
         assert_eq!(parse_start_time(stat), None);
     }

@@ -1,4 +1,4 @@
-//! Images: the one that the cluster makes for itself, and loading archives into the nodes.
+//! Builds the cluster's sandbox image and loads image archives into the nodes.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,14 +14,17 @@ use crate::process::run;
 /// The image of `dev/pod`: the sandbox of every pod, and the tool of the self test.
 #[derive(Debug)]
 pub struct PodImage {
-    /// Its name; the tag is its content.
+    /// The image reference. Its tag is derived from the content.
     pub reference: String,
     /// The archive.
     pub archive: PathBuf,
 }
 
 impl PodImage {
-    /// Makes the archive unless it is there.
+    /// Creates the image archive unless it exists.
+    ///
+    /// # Errors
+    /// The `pod` executable cannot be read or the archive cannot be written.
     pub fn ensure(layout: &Layout) -> Result<Self> {
         let program =
             fs::read(layout.program("pod")).context("read the program of the pod image")?;
@@ -31,15 +34,18 @@ impl PodImage {
         let reference = format!("backlot.dev/pod:{tag}");
         let archive = layout.directory.join(format!("pod-{tag}.tar"));
         if !archive.exists() {
-            let unfinished = archive.with_extension("unfinished");
-            write_archive(&unfinished, &reference, &layer, &digest)?;
-            fs::rename(&unfinished, &archive)
+            let temporary = archive.with_extension("unfinished");
+            write_archive(&temporary, &reference, &layer, &digest)?;
+            fs::rename(&temporary, &archive)
                 .with_context(|| format!("move to {}", archive.display()))?;
         }
         Ok(Self { reference, archive })
     }
 
     /// Imports the image unless the node has it.
+    ///
+    /// # Errors
+    /// `ctr` fails.
     pub fn ensure_on(&self, node: &Node) -> Result<()> {
         let filter = format!("name=={}", self.reference);
         if ctr(node, &["images", "list", "--quiet", &filter])?
@@ -52,25 +58,35 @@ impl PodImage {
     }
 }
 
-/// Imports an archive into every node, all at the same time.
+/// Imports an image archive into all nodes in parallel.
+///
+/// # Errors
+/// The archive does not exist, the cluster is not running, or an import fails.
 pub fn load(layout: &Layout, archive: &Path) -> Result<()> {
     if !archive.is_file() {
         bail!(
-            "{} is no file: name an archive that `podman save` or `docker save` wrote",
+            "{} is not a file: specify an archive from `podman save` or `docker save`",
             archive.display()
         );
     }
     on_every_node(layout, |node| import(node, archive))
 }
 
-/// Does the same on every node of a cluster that must run, at the same time.
-pub fn on_every_node(layout: &Layout, act: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
+/// Runs `action` for all nodes in parallel.
+///
+/// # Errors
+/// The cluster is not running, or `action` fails or panics.
+pub fn on_every_node(layout: &Layout, action: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
     running(layout)?;
     let nodes = layout.nodes();
     thread::scope(|scope| {
-        let acts: Vec<_> = nodes.iter().map(|node| scope.spawn(|| act(node))).collect();
-        acts.into_iter()
-            .try_for_each(|act| act.join().map_err(|_| anyhow!("an import panicked"))?)
+        let handles: Vec<_> = nodes
+            .iter()
+            .map(|node| scope.spawn(|| action(node)))
+            .collect();
+        handles
+            .into_iter()
+            .try_for_each(|handle| handle.join().map_err(|_| anyhow!("an import panicked"))?)
     })
 }
 
@@ -83,7 +99,10 @@ fn import(node: &Node, archive: &Path) -> Result<()> {
         .with_context(|| format!("import {path} on {}", node.name))
 }
 
-/// Runs containerd's own client in the namespace of Kubernetes.
+/// Runs `ctr` against the node's containerd in the `k8s.io` namespace, and returns its output.
+///
+/// # Errors
+/// The socket path is not UTF-8, or `ctr` fails.
 pub fn ctr(node: &Node, arguments: &[&str]) -> Result<String> {
     let socket = node.containerd_socket();
     let address = socket.to_str().context("socket path is not UTF-8")?;
@@ -128,7 +147,7 @@ fn write_archive(path: &Path, reference: &str, layer: &[u8], digest: &str) -> Re
     archive.finish().context("finish an archive")
 }
 
-/// Entries carry no time and no owner, so that the same content has the same digest.
+/// Appends a file without a timestamp or owner, so that the archive's digest is reproducible.
 fn append<W: std::io::Write>(
     archive: &mut tar::Builder<W>,
     name: &str,

@@ -1,4 +1,4 @@
-//! The programs that a cluster is made of: built, configured, started, watched.
+//! Builds, configures, starts and monitors the components of a cluster.
 
 pub mod build;
 pub mod certificates;

@@ -1,5 +1,5 @@
-//! A node: container runtime, kubelet, kube-proxy and the node's half of the storage driver, in the
-//! node's network namespace and control group.
+//! A node's daemons: containerd, the kubelet, kube-proxy and the CSI node plugin. They run in the
+//! node's network namespace and cgroup.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -12,8 +12,8 @@ use crate::layout::{CONTROL_PLANE, DNS_SERVICE, Node, PODS};
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::requirements::network_plugins;
 use crate::machine::{mounts, network, shared};
-use crate::programs::certificates::Authority;
-use crate::programs::control_plane::{answers, volumes};
+use crate::programs::certificates::CertificateAuthority;
+use crate::programs::control_plane::{is_listening, volumes};
 use crate::programs::daemon::{Daemon, Started};
 use crate::programs::images::{PodImage, ctr};
 use crate::programs::version::Version;
@@ -31,23 +31,30 @@ pub struct NodePrograms {
 const KUBELET_PORT: u16 = 10250;
 
 impl NodePrograms {
-    /// Writes the configuration and describes the programs.
-    pub fn configure(node: &Node, authority: &Authority, image: &PodImage) -> Result<Self> {
-        network_config(node)?;
+    /// Writes the configuration files and defines the daemons, without starting them.
+    ///
+    /// # Errors
+    /// The CNI plugins are missing, or a certificate or configuration file cannot be created.
+    pub fn configure(node: &Node, ca: &CertificateAuthority, image: &PodImage) -> Result<Self> {
+        write_cni_config(node)?;
         Ok(Self {
             node: node.clone(),
             containerd: containerd(node, image)?,
-            kubelet: kubelet(node, authority)?,
-            proxy: proxy(node, authority)?,
+            kubelet: kubelet(node, ca)?,
+            proxy: proxy(node, ca)?,
             storage: storage(node),
         })
     }
 
-    /// Starts what does not run; containers that run go on. Says whether the kubelet was started.
+    /// Starts any stopped daemons without affecting running containers. Returns whether the kubelet
+    /// had to be started.
+    ///
+    /// # Errors
+    /// The node's network, cgroup or sandbox image cannot be set up, or a daemon fails to start.
     pub fn start(&self, hierarchies: &Hierarchies, image: &PodImage) -> Result<Started> {
         let (node, layout) = (&self.node, &self.node.layout);
         if hierarchies.members(&node.cgroup()).is_empty() {
-            // It was off, however that came about.
+            // The node has no processes. Clear any runtime state from its previous run.
             crash(node, hierarchies)?;
         }
         network::ensure_node(node)?;
@@ -57,23 +64,23 @@ impl NodePrograms {
         self.containerd.ensure(layout, hierarchies)?;
         let is_up = || ctr(node, &["version"]).is_ok();
         self.containerd
-            .wait_for(layout, "an answer", Duration::from_secs(30), is_up)?;
+            .wait_for(layout, "readiness", Duration::from_secs(30), is_up)?;
         image.ensure_on(node)?;
         self.proxy.ensure(layout, hierarchies)?;
         let started = self.kubelet.ensure(layout, hierarchies)?;
         for _ in 0..60 {
-            if answers(&node.network(), KUBELET_PORT) {
+            if is_listening(&node.network(), KUBELET_PORT) {
                 break;
             }
             thread::sleep(Duration::from_millis(250));
-            // It ends when the runtime, busy with what ran before, is not ready for it yet.
+            // The kubelet exits if containerd is still recovering earlier containers. Restart it.
             self.kubelet.ensure(layout, hierarchies)?;
         }
         self.storage.ensure(layout, hierarchies)?;
         Ok(started)
     }
 
-    /// Every program, for the status.
+    /// Returns all daemons of the node.
     pub fn daemons(&self) -> [&Daemon; 4] {
         [&self.containerd, &self.kubelet, &self.proxy, &self.storage]
     }
@@ -94,8 +101,10 @@ fn share_pod_networks(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Takes a node's processes, mounts and network away as a power cut would, and leaves what is on
-/// its disks.
+/// Removes a node's processes, mounts and pod networks as a power failure would. Its data is kept.
+///
+/// # Errors
+/// A process, mount or runtime file cannot be removed.
 pub fn crash(node: &Node, hierarchies: &Hierarchies) -> Result<()> {
     hierarchies.kill(&node.cgroup())?;
     mounts::release(&node.directory())?;
@@ -104,16 +113,16 @@ pub fn crash(node: &Node, hierarchies: &Hierarchies) -> Result<()> {
     if pod_networks.exists() {
         fs::remove_dir_all(&pod_networks)?;
     }
-    shared::forget(node)?;
-    // Nothing of these outlives a real machine's restart.
+    shared::remove_node_files(node)?;
+    // On a real node, these files do not survive a reboot.
     let directory = node.directory();
-    for gone in [
+    for runtime_file in [
         "containerd-state",
         "runc",
         "containerd.sock",
         "containerd.sock.ttrpc",
     ] {
-        let path = directory.join(gone);
+        let path = directory.join(runtime_file);
         let removed = if path.is_dir() {
             fs::remove_dir_all(&path)
         } else {
@@ -139,9 +148,9 @@ fn daemon(node: &Node, name: &str, command: Vec<String>, configuration: String) 
     }
 }
 
-/// Every pod has a link of its own to the node, and no bridge: so all traffic passes the node's
-/// routing, where kube-proxy's rules are.
-fn network_config(node: &Node) -> Result<()> {
+/// Writes the CNI configuration. Pods use point-to-point links instead of a bridge, so that all
+/// traffic is routed by the node and passes kube-proxy's rules.
+fn write_cni_config(node: &Node) -> Result<()> {
     let directory = node.directory();
     let config = json!({
         "cniVersion": "0.4.0",
@@ -210,12 +219,12 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
     Ok(daemon(node, "containerd", command, config))
 }
 
-fn kubelet(node: &Node, authority: &Authority) -> Result<Daemon> {
+fn kubelet(node: &Node, ca: &CertificateAuthority) -> Result<Daemon> {
     let directory = node.directory();
     let user = format!("system:node:{}", node.name);
-    let kubeconfig = authority.kubeconfig(&user, "system:nodes", CONTROL_PLANE.into())?;
+    let kubeconfig = ca.kubeconfig(&user, "system:nodes", CONTROL_PLANE.into())?;
     let path = directory.join("kubelet.yaml");
-    let config = kubelet_config(node, authority)?;
+    let config = kubelet_config(node, ca)?;
     write(&path, &config)?;
     let command = vec![
         node.layout.program("kubelet").display().to_string(),
@@ -233,11 +242,11 @@ fn kubelet(node: &Node, authority: &Authority) -> Result<Daemon> {
     Ok(daemon(node, "kubelet", command, config))
 }
 
-fn kubelet_config(node: &Node, authority: &Authority) -> Result<String> {
+fn kubelet_config(node: &Node, ca: &CertificateAuthority) -> Result<String> {
     let directory = node.directory();
-    let server = authority.kubelet_server(node.name, node.address().into())?;
-    let names = directory.join("resolv.conf");
-    write(&names, "")?;
+    let server = ca.kubelet_server(node.name, node.address().into())?;
+    let resolv_conf = directory.join("resolv.conf");
+    write(&resolv_conf, "")?;
     fs::create_dir_all(node.kubelet())
         .with_context(|| format!("create {}", node.kubelet().display()))?;
     let config = json!({
@@ -247,7 +256,7 @@ fn kubelet_config(node: &Node, authority: &Authority) -> Result<String> {
         "authentication": {
             "anonymous": {"enabled": false},
             "webhook": {"enabled": true},
-            "x509": {"clientCAFile": authority.files().certificate},
+            "x509": {"clientCAFile": ca.files().certificate},
         },
         "authorization": {"mode": "Webhook"},
         "tlsCertFile": server.certificate,
@@ -257,24 +266,23 @@ fn kubelet_config(node: &Node, authority: &Authority) -> Result<String> {
         "cgroupRoot": format!("/{}", node.cgroup().display()),
         "enforceNodeAllocatable": [],
         "failSwapOn": false,
-        // The process may lack the right to lower its score.
+        // The kubelet may lack the permission to lower its OOM score.
         "oomScoreAdj": 0,
         "clusterDNS": [DNS_SERVICE],
         "clusterDomain": "cluster.local",
-        "resolvConf": names,
+        "resolvConf": resolv_conf,
         "podLogsDir": directory.join("pod-logs"),
         "volumePluginDir": directory.join("volume-plugins"),
         "maxPods": 110,
         "serializeImagePulls": false,
-        // A pod that runs learns of its grown volume at its next sync; by default that is a minute
-        // apart.
+        // A running pod sees an expanded volume at its next sync. The default interval is a minute.
         "syncFrequency": "10s",
         "nodeStatusUpdateFrequency": "5s",
         "nodeStatusReportFrequency": "1m",
         "nodeLeaseDurationSeconds": 20,
         "makeIPTablesUtilChains": false,
-        // All nodes share one disk and one memory, of which none knows what the others use: no node
-        // evicts, none deletes images.
+        // Disable eviction and image garbage collection: the nodes share the host's disk and
+        // memory, and cannot account for each other's usage.
         "evictionHard": {"memory.available": "0%", "nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"},
         "imageGCHighThresholdPercent": 100,
         "imageGCLowThresholdPercent": 99,
@@ -282,8 +290,8 @@ fn kubelet_config(node: &Node, authority: &Authority) -> Result<String> {
     Ok(serde_json::to_string_pretty(&config)?)
 }
 
-fn proxy(node: &Node, authority: &Authority) -> Result<Daemon> {
-    let kubeconfig = authority.kubeconfig(
+fn proxy(node: &Node, ca: &CertificateAuthority) -> Result<Daemon> {
+    let kubeconfig = ca.kubeconfig(
         "system:kube-proxy",
         "system:node-proxier",
         CONTROL_PLANE.into(),
@@ -296,7 +304,7 @@ fn proxy(node: &Node, authority: &Authority) -> Result<Daemon> {
         "hostnameOverride": node.name,
         "clusterCIDR": PODS,
         "oomScoreAdj": 0,
-        // The limits are of the machine and not for us to change.
+        // The conntrack limits apply to the whole host, so kube-proxy must not change them.
         "conntrack": {"maxPerCore": 0, "min": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
     });
     if Version::of(&node.layout)?.minor < 31 {

@@ -5,7 +5,7 @@ use std::{fs, thread};
 
 use anyhow::{Context as _, Result, anyhow};
 
-use crate::files::{digest, exclusive};
+use crate::files::{digest, lock_exclusive};
 use crate::layout::cache;
 use crate::packages::{self, conda_environment};
 use crate::process::{exists, find};
@@ -19,12 +19,18 @@ const HELM: &str = "3.19.0";
 /// Installs and builds everything that [`up`](crate::up) needs, without starting a cluster.
 ///
 /// Call it from a thread to overlap it with other builds. Concurrent calls are safe.
+///
+/// # Errors
+/// The preflight check, a download or a build fails, or the selected version is unsupported.
 pub fn prepare_programs(options: Options) -> Result<()> {
     crate::machine::requirements::check()?;
     cluster_programs(Version::selected()?.unwrap_or(Version::DEFAULT), options).map(drop)
 }
 
-/// The files of all programs of a cluster. Downloads run while the compiler works.
+/// Installs and builds the cluster's programs concurrently, and returns their paths.
+///
+/// # Errors
+/// A download or build fails.
 pub fn cluster_programs(version: Version, options: Options) -> Result<Vec<PathBuf>> {
     let mut builds = vec![build::POD, build::CSI, build::ADDONS];
     if !options.basic_storage {
@@ -50,12 +56,19 @@ pub fn cluster_programs(version: Version, options: Options) -> Result<Vec<PathBu
 }
 
 /// A folder with Kubernetes and an optimized etcd, for benchmarks.
+///
+/// # Errors
+/// The selected version is unsupported, or a download or build fails.
 pub fn benchmark_programs() -> Result<PathBuf> {
     let version = Version::selected()?.unwrap_or(Version::DEFAULT);
     folder_of_links(&kubernetes(version, &build::OPTIMIZED_ETCD)?)
 }
 
-/// A folder with kubectl and helm: those in `PATH`, or else conda-forge's. Needs neither root nor Go.
+/// A folder with kubectl and helm: those in `PATH`, or else conda-forge's. Needs neither root nor
+/// Go.
+///
+/// # Errors
+/// The cache is unavailable, or a program is missing and cannot be installed.
 pub fn client_programs() -> Result<PathBuf> {
     let client = |program: &str, package: &str, version: &str| match find(program) {
         Some(file) => Ok(std::path::absolute(file)?),
@@ -111,12 +124,15 @@ fn folder_of_links(files: &[PathBuf]) -> Result<PathBuf> {
         "programs/links-{}",
         &digest(format!("{files:?}"))[..16]
     ));
-    let _lock = exclusive(&folder.with_extension("lock"))?;
+    let _lock = lock_exclusive(&folder.with_extension("lock"))?;
     link_all(files, &folder)?;
     Ok(folder)
 }
 
 /// Links the files into a folder. Links are replaced atomically, because they may be in use.
+///
+/// # Errors
+/// The directory or a link cannot be created.
 pub fn link_all(files: &[PathBuf], folder: &Path) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     let temporary = folder.join(".new");

@@ -29,6 +29,9 @@ impl Version {
     const FILE: &str = "kubernetes-version";
 
     /// The version that the environment selects, if any.
+    ///
+    /// # Errors
+    /// `BACKLOT_KUBERNETES` is not a supported version.
     pub fn selected() -> Result<Option<Self>> {
         let text = env::var("BACKLOT_KUBERNETES")
             .ok()
@@ -38,6 +41,9 @@ impl Version {
     }
 
     /// The version that the cluster was created with, or will be. Upgrades are not supported.
+    ///
+    /// # Errors
+    /// A version is invalid, or `BACKLOT_KUBERNETES` differs from the recorded version.
     pub fn of(layout: &Layout) -> Result<Self> {
         let selected = Self::selected()?;
         let Ok(recorded) = fs::read_to_string(layout.directory.join(Self::FILE)) else {
@@ -54,6 +60,9 @@ impl Version {
     }
 
     /// Records this as the cluster's version, for later commands.
+    ///
+    /// # Errors
+    /// The version file cannot be written.
     pub fn record(self, layout: &Layout) -> Result<()> {
         write(&layout.directory.join(Self::FILE), self.to_string())
     }

@@ -1,0 +1,155 @@
+//! `GET /metrics`: the agent's metrics in the Prometheus text format.
+//!
+//! Invariant: label values are constants or come from the manifest.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use backlot_standard::status::EnginePhase;
+
+use crate::process;
+use crate::runtime::Runtime;
+use crate::runtime::state::Usage;
+
+impl Runtime {
+    /// Renders the metrics in the Prometheus text format.
+    pub fn metrics(&self) -> String {
+        let state = self.state.borrow();
+        let started = state
+            .engine
+            .running
+            .as_ref()
+            .and_then(|it| u64::try_from(it.at).ok());
+        let started = started.map(|at| {
+            (
+                "engine_start_time_seconds",
+                "When the engine was started.",
+                at,
+            )
+        });
+        let lines = self.base_metrics().into_iter().chain(started);
+        let mut text: String = lines
+            .map(|(name, help, value)| metric(name, help, [(String::new(), value)]))
+            .collect();
+        let position = state
+            .role
+            .as_ref()
+            .and_then(|it| Some((String::new(), it.value.position.as_ref()?.offset)));
+        text += &metric(
+            "engine_position",
+            "Replication position, in an engine-specific unit.",
+            position,
+        );
+        text + &memory(self) + &volumes(&state.usage)
+    }
+
+    /// Name, help text and value of the metrics that every member always exports.
+    fn base_metrics(&self) -> [(&'static str, &'static str, u64); 10] {
+        let state = self.state.borrow();
+        let manifest = self.image.as_ref().ok().map(|image| &image.manifest);
+        let ready = manifest.is_some_and(|manifest| state.is_ready(manifest));
+        let writable = state.role.as_ref().is_some_and(|role| role.value.writable);
+        let journal = self.journal.borrow();
+        let running = journal.entries().into_iter().filter(|it| it.is_running());
+        let generation = state.view.as_ref().map_or(0, |held| held.view.generation);
+        [
+            (
+                "engine_up",
+                "Whether the engine runs.",
+                (state.phase() == EnginePhase::Running).into(),
+            ),
+            (
+                "engine_ready",
+                "Whether the engine serves its role.",
+                ready.into(),
+            ),
+            (
+                "engine_writable",
+                "Whether the engine accepts writes.",
+                writable.into(),
+            ),
+            (
+                "engine_starts_total",
+                "Number of engine starts.",
+                state.engine.starts.into(),
+            ),
+            (
+                "engine_crashes_total",
+                "Number of unplanned engine exits.",
+                state.counters.crashes,
+            ),
+            (
+                "verb_calls_total",
+                "Number of verb calls.",
+                state.counters.verb_calls,
+            ),
+            (
+                "verb_failures_total",
+                "Number of failed verb calls.",
+                state.counters.verb_failures,
+            ),
+            (
+                "operations_running",
+                "Number of running operations.",
+                running.count() as u64,
+            ),
+            (
+                "view_generation",
+                "Generation of the current cluster view.",
+                generation,
+            ),
+            (
+                "member_blocked",
+                "Whether the member is blocked.",
+                state.blocked.is_some().into(),
+            ),
+        ]
+    }
+}
+
+/// Formats a metric with one sample per label set. Names ending in `_total` are counters.
+fn metric(name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) -> String {
+    let kind = if name.ends_with("_total") {
+        "counter"
+    } else {
+        "gauge"
+    };
+    let mut text = format!("# HELP backlot_{name} {help}\n# TYPE backlot_{name} {kind}\n");
+    for (labels, value) in values {
+        let _ = writeln!(text, "backlot_{name}{labels} {value}");
+    }
+    text
+}
+
+fn memory(runtime: &Runtime) -> String {
+    let parts = [
+        ("keeper", runtime.supervisor_pid),
+        ("pilot", nix::unistd::getpid()),
+    ];
+    let lines = parts.map(|(part, pid)| {
+        let bytes = (String::new(), process::resident_bytes(pid).unwrap_or(0));
+        metric(
+            &format!("agent_{part}_resident_bytes"),
+            "Resident memory of the process.",
+            [bytes],
+        )
+    });
+    lines.concat()
+}
+
+fn volumes(usage: &BTreeMap<String, Usage>) -> String {
+    let of = |value: fn(&Usage) -> u64| {
+        usage
+            .iter()
+            .map(move |(volume, it)| (format!("{{volume=\"{volume}\"}}"), value(it)))
+    };
+    metric(
+        "volume_used_bytes",
+        "Bytes used on the volume's file system.",
+        of(|it| it.used),
+    ) + &metric(
+        "volume_size_bytes",
+        "Capacity of the volume that the engine can use, in bytes.",
+        of(|it| it.size),
+    )
+}

@@ -1,0 +1,302 @@
+//! Endpoints for movers: data transfer verbs and the log spool (SPEC appendix A).
+//!
+//! Invariants: a volume that an engine has used is never restored onto, unless the view marks the
+//! cluster as restoring. A verb does not outlive its request. An interrupted stream never appears
+//! complete.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::time::Duration;
+
+use backlot_standard::backup::{
+    DATA_PATH, LOG_PATH, LOG_TAIL_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, is_segment_name,
+};
+use backlot_standard::request::CallReason;
+use backlot_standard::result::Exit;
+use backlot_standard::verb::{Lane, Verb};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use hyper::body::{Frame, Incoming};
+use hyper::header::{HeaderMap, HeaderValue, TRAILER};
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::pipe;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::args::Stream;
+use crate::runtime::api::request::body;
+use crate::runtime::api::respond::{Body, error, json};
+use crate::runtime::marks::RESTORED;
+use crate::runtime::spool;
+use crate::runtime::state::{State, fresh};
+use crate::runtime::verb::directory::Outcome;
+use crate::runtime::verb::request::Call;
+use crate::runtime::{Runtime, disk, snapshot_source};
+
+/// Read size in bytes, equal to the capacity of a pipe.
+const CHUNK_BYTES: usize = 64 << 10;
+/// A transfer without progress is aborted after this time, because the mover's node may be down.
+const STALL_TIMEOUT: Duration = Duration::from_mins(10);
+/// Maximum verb output in a report, which must fit into an HTTP trailer.
+const OUTPUT_BYTES: usize = 2048;
+
+type Frames = mpsc::Sender<Frame<Bytes>>;
+
+/// Handles one request from a mover.
+pub async fn answer(runtime: Rc<Runtime>, request: Request<Incoming>) -> Response<Body> {
+    let path = request.uri().path().to_owned();
+    let verb = path.strip_prefix(DATA_PATH).and_then(Verb::from_name);
+    let answered = match (verb, path.strip_prefix(LOG_PATH)) {
+        (Some(verb), _) if request.method() == Method::POST => data(runtime, verb, request).await,
+        _ if path == LOG_TAIL_PATH && request.method() == Method::GET => {
+            Ok(json(StatusCode::OK, &spool::wait_for_tail(&runtime).await))
+        }
+        _ if path == LOG_TAIL_PATH && request.method() == Method::DELETE => {
+            runtime.update(|state| state.log_tail = None);
+            Ok(json(StatusCode::OK, &()))
+        }
+        (None, Some(rest)) => log(&runtime, rest, request).await,
+        _ => return error(StatusCode::FORBIDDEN, "not allowed for a mover"),
+    };
+    answered.unwrap_or_else(|problem| match problem.kind() {
+        io::ErrorKind::NotFound => error(StatusCode::NOT_FOUND, &problem.to_string()),
+        _ => error(StatusCode::INTERNAL_SERVER_ERROR, &problem.to_string()),
+    })
+}
+
+async fn data(
+    runtime: Rc<Runtime>,
+    verb: Verb,
+    request: Request<Incoming>,
+) -> io::Result<Response<Body>> {
+    if let Some((status, why)) = refusal(&runtime, verb) {
+        return Ok(error(status, why));
+    }
+    let mut call = Call::own(verb, &runtime.hello.boot_id, 1, CallReason::Poll);
+    if let Some(params) = request.headers().get(PARAMS_HEADER) {
+        call.params = serde_json::from_slice(params.as_bytes())?;
+    }
+    // Validate the segment name, because the verb may use it in a path.
+    let segment = call.params.get("segment");
+    if segment.is_some_and(|name| !name.as_str().is_some_and(is_segment_name)) {
+        return Ok(error(StatusCode::BAD_REQUEST, "invalid segment name"));
+    }
+    if let Some(parameter) = call.params.get_mut("directory") {
+        let directory =
+            snapshot_source::directory(&runtime.state_directory, &runtime.member.cluster_uid);
+        if !tokio::fs::try_exists(&directory).await? {
+            let why = "this volume was not made from a snapshot";
+            return Ok(error(StatusCode::CONFLICT, why));
+        }
+        let used = snapshot_source::used(&runtime.state_directory, &runtime.member.cluster_uid);
+        if let Ok(why) = tokio::fs::read_to_string(used).await {
+            let why = format!("{why}; the snapshot's data was consumed, so retry with new volumes");
+            return Ok(error(StatusCode::CONFLICT, &why));
+        }
+        *parameter = directory.display().to_string().into();
+    }
+    if verb != Verb::RotateLog {
+        // A cluster has one mover at a time, so any running transfer is obsolete.
+        runtime.lanes.cancel(Lane::Data);
+    }
+    let outcome = match verb {
+        Verb::Backup => return back_up(runtime, call),
+        Verb::Restore => restore(&runtime, &call, request.into_body()).await?,
+        _ => runtime.call(&call).await,
+    };
+    Ok(json(StatusCode::OK, &report(&outcome)))
+}
+
+/// Returns the reason why the verb cannot be called now, if any.
+fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> {
+    let state = runtime.state.borrow();
+    let image = runtime.image.as_ref().ok().filter(|image| image.has(verb));
+    let Some(manifest) = image.map(|image| &image.manifest) else {
+        return Some((StatusCode::NOT_FOUND, "the image has no such verb"));
+    };
+    let leads = || fresh(state.role.as_ref(), manifest).is_some_and(|role| role.writable);
+    let (is_allowed, why) = match verb {
+        Verb::Backup | Verb::Verify => (state.is_ready(manifest), "the engine is not ready"),
+        Verb::RotateLog => (
+            state.is_running() && state.log.is_some() && leads(),
+            "this member is not the leader, or has no spool",
+        ),
+        Verb::Restore if manifest.restores_running() => (
+            state.view.as_ref().is_some_and(|held| held.view.restoring)
+                && !state.history.restored
+                && state.is_ready(manifest),
+            "the cluster is not being restored, or the engine is not ready",
+        ),
+        Verb::Restore => (
+            awaits_restore(&state, &runtime.member.id),
+            "only the bootstrap member of a new cluster can restore a backup, and only once",
+        ),
+        _ => return Some((StatusCode::FORBIDDEN, "not allowed for a mover")),
+    };
+    (!is_allowed).then_some((StatusCode::CONFLICT, why))
+}
+
+fn awaits_restore(state: &State, member: &str) -> bool {
+    let (_, group) = state.own(member);
+    let bootstraps = group.is_some_and(|it| !it.founded && it.founder.as_deref() == Some(member));
+    let history = state.history;
+    let is_untouched = !(history.started || history.founded || history.restored);
+    let is_idle = state.orders.is_empty() && state.engine.running.is_none();
+    bootstraps && is_untouched && is_idle && state.volume.is_own()
+}
+
+/// Streams the verb's output as the response body, and sends its outcome as a trailer.
+fn back_up(runtime: Rc<Runtime>, call: Call) -> io::Result<Response<Body>> {
+    let (reader, writer) = io::pipe()?;
+    let reader = pipe::Receiver::from_owned_fd(reader.into())?;
+    let (frames, receiver) = mpsc::channel(2);
+    tokio::task::spawn_local(async move {
+        let called = runtime.call_with(&call, Some((Stream::Out, writer.into())));
+        let work = async { tokio::try_join!(async { Ok(called.await) }, send(reader, &frames)) };
+        let outcome = tokio::select! {
+            done = work => done.ok(),
+            () = frames.closed() => None,
+            () = engine_stopping(&runtime) => None,
+        };
+        let encoded = outcome.and_then(|(outcome, ())| serde_json::to_vec(&report(&outcome)).ok());
+        if let Some(Ok(encoded)) =
+            encoded.map(|encoded| HeaderValue::try_from(BASE64.encode(encoded)))
+        {
+            let mut trailers = HeaderMap::new();
+            trailers.insert(REPORT_TRAILER, encoded);
+            let _ = timeout(STALL_TIMEOUT, frames.send(Frame::trailers(trailers))).await;
+        }
+    });
+    let mut response = Response::new(Body::Frames(receiver));
+    let announced = HeaderValue::from_static(REPORT_TRAILER);
+    response.headers_mut().insert(TRAILER, announced);
+    Ok(response)
+}
+
+/// Resolves when the engine begins to stop. A backup must not delay a shutdown.
+async fn engine_stopping(runtime: &Runtime) {
+    let mut changed = runtime.changed.subscribe();
+    while runtime.state.borrow().is_running() && changed.changed().await.is_ok() {}
+}
+
+async fn send(mut from: impl AsyncRead + Unpin, frames: &Frames) -> io::Result<()> {
+    loop {
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        if from.read_buf(&mut chunk).await? == 0 {
+            return Ok(());
+        }
+        let sent = timeout(STALL_TIMEOUT, frames.send(Frame::data(chunk.freeze()))).await?;
+        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
+    }
+}
+
+/// Streams one part of a backup to the verb. Marks the volume as restored after the last part.
+async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Result<Outcome> {
+    let (reader, writer) = io::pipe()?;
+    let mut writer = Some(pipe::Sender::from_owned_fd(writer.into())?);
+    let is_end = call.params.get("part").is_some_and(|part| part == "end");
+    if is_end {
+        record_snapshot_use(runtime, "the restore was interrupted".to_owned()).await?;
+    }
+    let called = runtime.call_with(call, Some((Stream::In, OwnedFd::from(reader))));
+    // If the body fails, the verb is cancelled while its pipe is still open, so it never sees EOF.
+    let fed = async {
+        while let Some(frame) = timeout(STALL_TIMEOUT, body.frame()).await? {
+            let data = frame.map_err(io::Error::other)?.into_data();
+            if let (Some(open), Ok(data)) = (&mut writer, data)
+                && open.write_all(&data).await.is_err()
+            {
+                // The verb has exited. Its outcome contains the reason.
+                break;
+            }
+        }
+        writer = None;
+        Ok::<_, io::Error>(())
+    };
+    let (outcome, ()) = tokio::try_join!(async { Ok(called.await) }, fed)?;
+    if is_end && outcome.exit != Exit::Done {
+        // The disk may be full.
+        let _ = record_snapshot_use(runtime, outcome.message()).await;
+    } else if is_end {
+        // Without a durable marker, a restarted runtime would bootstrap an empty cluster.
+        let mark = runtime.state_directory.join(RESTORED);
+        disk::run_blocking(move || disk::replace(&mark, b"")).await?;
+        runtime.mark(RESTORED).await;
+    }
+    Ok(outcome)
+}
+
+/// Records the state of the single restore attempt that a volume created from a snapshot allows.
+/// Does nothing on other volumes.
+async fn record_snapshot_use(runtime: &Runtime, how: String) -> io::Result<()> {
+    let (state, cluster) = (&runtime.state_directory, &runtime.member.cluster_uid);
+    let (directory, used) = (
+        snapshot_source::directory(state, cluster),
+        snapshot_source::used(state, cluster),
+    );
+    let note = move || {
+        directory
+            .exists()
+            .then(|| disk::replace(&used, how.as_bytes()))
+            .transpose()
+    };
+    disk::run_blocking(note).await.map(drop)
+}
+
+fn report(outcome: &Outcome) -> Report {
+    let output = outcome.result.output.clone();
+    Report {
+        exit: outcome.exit,
+        output: output.filter(|output| output.to_string().len() <= OUTPUT_BYTES),
+        message: match outcome.exit {
+            Exit::Done => String::new(),
+            _ => outcome.message(),
+        },
+    }
+}
+
+async fn log(
+    runtime: &Runtime,
+    rest: &str,
+    request: Request<Incoming>,
+) -> io::Result<Response<Body>> {
+    let directory = spool::directory(runtime).ok_or(io::ErrorKind::NotFound)?;
+    let name = rest.strip_prefix('/').filter(|name| is_segment_name(name));
+    let file = name.map(|name| directory.join(name));
+    match (request.method().clone(), file) {
+        (Method::GET, None) if rest.is_empty() => {
+            let names = disk::run_blocking(move || spool::segments(&directory)).await?;
+            return Ok(json(StatusCode::OK, &names));
+        }
+        (Method::PUT, None) if rest.is_empty() => match body(request).await {
+            Ok(stored_until) => spool::confirm(runtime, directory, stored_until).await?,
+            Err(response) => return Ok(response),
+        },
+        (Method::POST, None) if rest.is_empty() => match body(request).await {
+            Ok(report) => runtime.update(|state| {
+                if !state.archive.as_ref().is_some_and(|it| it.drain_failed) {
+                    state.archive = Some(report);
+                }
+            }),
+            Err(response) => return Ok(response),
+        },
+        (Method::GET, Some(file)) => {
+            let file = tokio::fs::File::open(file).await?;
+            // `Content-Length` lets the mover detect a truncated read.
+            let length = file.metadata().await?.len();
+            let (frames, receiver) = mpsc::channel(2);
+            tokio::task::spawn_local(async move { send(file, &frames).await });
+            let mut response = Response::new(Body::Frames(receiver));
+            let headers = response.headers_mut();
+            headers.insert(hyper::header::CONTENT_LENGTH, length.into());
+            return Ok(response);
+        }
+        (Method::DELETE, Some(file)) => tokio::fs::remove_file(file).await?,
+        _ => return Err(io::ErrorKind::NotFound.into()),
+    }
+    Ok(json(StatusCode::OK, &()))
+}

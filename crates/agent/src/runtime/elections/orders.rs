@@ -1,0 +1,348 @@
+//! Moves the engine into the role that the election has ordered.
+//!
+//! Invariant: a verb called for an earlier order never takes effect after a later order.
+
+use std::mem::discriminant;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use backlot_election::{Acks, Engine, Order};
+use backlot_member::election::{Act, Facts, next_act};
+use backlot_standard::request::CallReason;
+use backlot_standard::result::{DataState, Exit, RoleOutput};
+use backlot_standard::verb::{Lane, Verb};
+use serde_json::{Value, json};
+
+use crate::log::{self, Level};
+use crate::runtime::Runtime;
+use crate::runtime::image::Image;
+use crate::runtime::state::{DEPOSED, Observed, State, fresh};
+use crate::runtime::tasks::polls;
+use crate::runtime::verb::directory::Outcome;
+use crate::runtime::verb::request::Call;
+
+/// Maximum backoff after a failed verb. Kept short because an election is waiting.
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// How long `fence` is retried on an unresponsive follower before its engine is stopped.
+const FENCE_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
+/// Grace period for a leader's running verb when only the acknowledgement rule has changed.
+const ACKS_GRACE: Duration = Duration::from_secs(1);
+
+/// Applies election orders until the process exits.
+pub async fn run(runtime: Rc<Runtime>) {
+    let Ok(image) = runtime.image.clone() else {
+        return;
+    };
+    let mut changed = runtime.changed.subscribe();
+    let mut failures = 0;
+    loop {
+        changed.borrow_and_update();
+        let order = runtime.state.borrow().election.clone();
+        let action = next(&runtime, &image);
+        let (Some(order), Act::Call(_) | Act::Stop) = (order, action) else {
+            let _ = changed.changed().await;
+            continue;
+        };
+        match execute(&runtime, &image, &order, action).await {
+            Ok(()) => failures = 0,
+            Err(error) => {
+                let message = "cannot change the engine's role";
+                log::event(Level::Warn, message, &[("error", &error)]);
+                failures += 1;
+                let pause = MAX_BACKOFF.min(Duration::from_millis(50 << failures.min(6)));
+                let _ = tokio::time::timeout(pause, runtime.order_changed(Some(&order))).await;
+            }
+        }
+    }
+}
+
+fn next(runtime: &Runtime, image: &Image) -> Act {
+    let state = runtime.state.borrow();
+    let Some(order) = &state.election else {
+        return Act::Wait;
+    };
+    next_act(&Facts {
+        order,
+        under: &state.session.under,
+        lead: state.lead(),
+        led: state.session.lead,
+        is_done: state.session.is_done,
+        alive: is_alive(runtime, &state),
+        running: state.is_running(),
+        writable: fresh(state.role.as_ref(), &image.manifest).map(|role| role.writable),
+        can_demote: image.has(Verb::Demote),
+        can_fence: image.has(Verb::Fence),
+        needs_copy: state.needs_copy(image),
+    })
+}
+
+/// Whether the engine is running or its start was requested, which cannot be cancelled.
+fn is_alive(runtime: &Runtime, state: &State) -> bool {
+    state.engine.running.is_some() || runtime.supervisor.is_starting()
+}
+
+/// The engine's state for the election. `number` identifies the current order, and `before` is the
+/// previous report.
+pub fn report(runtime: &Runtime, number: u64, before: &Engine) -> Engine {
+    let Ok(image) = &runtime.image else {
+        return Engine::default();
+    };
+    let is_done = next(runtime, image) == Act::Done;
+    let state = runtime.state.borrow();
+    // The position must include writes made under an earlier acknowledgement rule, so it must have
+    // been read after the last role change.
+    let is_later =
+        |answer: &&Observed<RoleOutput>| state.role_set_at.is_none_or(|set_at| answer.at > set_at);
+    let role = fresh(state.role.as_ref().filter(is_later), &image.manifest);
+    let position = role.and_then(|role| role.position.as_ref());
+    Engine {
+        // A completed order can become incomplete: a follower can lose its replication stream.
+        order: if is_done {
+            number
+        } else {
+            before.order.min(number - 1)
+        },
+        running: is_alive(runtime, &state),
+        offset: position
+            .filter(|_| state.is_running())
+            .map(|position| position.offset),
+        too_far_behind: (state.session.too_far_behind).or_else(|| {
+            state
+                .register
+                .as_ref()
+                .filter(|_| lacks_data(&state, image))
+                .map(|it| it.term)
+        }),
+        copied_in: state.copied_in,
+        unfit: state
+            .reported_health(&image.manifest)
+            .is_some_and(|health| !health.ready),
+    }
+}
+
+/// Whether the volume lacks usable data, so that a clone is needed before the engine can start.
+fn lacks_data(state: &State, image: &Image) -> bool {
+    use DataState::{Fresh, Incomplete, Stale, Unreadable};
+    let lacks = match state.data {
+        Some(Fresh | Incomplete | Stale) => true,
+        // Without the `clone` verb, unreadable data must be replaced manually.
+        Some(Unreadable) => image.has(Verb::Clone),
+        _ => false,
+    };
+    lacks && state.engine.running.is_none()
+}
+
+/// Holds the lifecycle lane during a verb. That prevents an engine restart, so what the verb has
+/// read stays valid.
+async fn execute(
+    runtime: &Rc<Runtime>,
+    image: &Image,
+    order: &Order,
+    action: Act,
+) -> Result<(), String> {
+    let Act::Call(verb) = action else {
+        shorten_stop(runtime, image, order).await;
+        return stop(runtime).await;
+    };
+    let lane_guard = runtime.lanes.clear(Lane::Lifecycle).await;
+    if runtime.state.borrow().election.as_ref() != Some(order) || next(runtime, image) != action {
+        return Ok(());
+    }
+    let starts = runtime.state.borrow().session.starts;
+    let lead = runtime.state.borrow().lead();
+    let assigns_role = matches!(verb, Verb::Follow | Verb::Promote | Verb::LinkFollow);
+    let (keeps_role, was_done) = {
+        let state = runtime.state.borrow();
+        let (session, role) = (&state.session, &state.role);
+        let keeps_role =
+            discriminant(&session.under) == discriminant(order) && session.lead == lead;
+        let takes_writes = role.as_ref().is_none_or(|role| role.value.writable);
+        (keeps_role, session.is_done && takes_writes)
+    };
+    if assigns_role
+        && !runtime.store_session(|session| session.begin(order, lead))
+        && verb == Verb::Promote
+    {
+        // A restarted runtime would wrongly assume that the engine is fenced.
+        return Err("cannot record the promotion in the session file".to_owned());
+    }
+    // An engine that already leads only needs the new acknowledgement rule.
+    let verb = if keeps_role && was_done && verb == Verb::Promote && image.has(Verb::Acks) {
+        Verb::Acks
+    } else {
+        verb
+    };
+    let outcome = call_with_retries(runtime, image, order, verb).await;
+    runtime.update(|state| {
+        state.role_set_at = Some(Instant::now());
+        if !keeps_role {
+            // The cached output of `role` is stale.
+            state.role = None;
+        }
+    });
+    if outcome.exit != Exit::Done {
+        if let (Exit::Unsafe, Order::Follow { term, .. }) = (outcome.exit, order) {
+            // Any earlier clone is insufficient.
+            runtime.record_clone_term(None).await;
+            runtime.update_session(|session| session.too_far_behind = Some(*term));
+        }
+        if !assigns_role {
+            // Stop an engine that does not give up its role. Stopping needs the lifecycle lane.
+            drop(lane_guard);
+            stop(runtime).await?;
+        }
+        return Err(format!("{}: {}", verb.name(), outcome.message()));
+    }
+    if runtime.state.borrow().session.starts == starts {
+        runtime.update_session(|session| session.finish(verb));
+    }
+    // Refresh the role now: elections need the position, and clients need the new leader.
+    let answered = refresh_role(runtime, starts, &outcome).await;
+    if verb == Verb::Demote {
+        // The engine's health as leader does not show that it can serve reads now.
+        runtime.poll_now.notify_one();
+    }
+    answered
+}
+
+/// Takes the role from the output of the verb that changed it, or else calls `role` (SPEC §5.4).
+async fn refresh_role(runtime: &Runtime, starts: u32, outcome: &Outcome) -> Result<(), String> {
+    let Ok(role) = outcome.output::<RoleOutput>() else {
+        return polls::poll_role(runtime, starts).await;
+    };
+    runtime.update(|state| {
+        if state.engine.running.is_some_and(|it| it.starts == starts) {
+            state.role = Observed::now(role);
+        }
+    });
+    Ok(())
+}
+
+/// Calls the verb, retrying `fence` if a follower is only slow. Restarting the engine on a busy
+/// machine would delay the election even more.
+async fn call_with_retries(
+    runtime: &Rc<Runtime>,
+    image: &Image,
+    order: &Order,
+    verb: Verb,
+) -> Outcome {
+    let may_write = matches!(runtime.state.borrow().session.under, Order::Lead { .. });
+    let end = Instant::now() + FENCE_RETRY_TIMEOUT;
+    let mut outcome = call_for_order(runtime, image, order, verb).await;
+    while Instant::now() < end {
+        let holds = runtime.state.borrow().election.as_ref() == Some(order);
+        if verb != Verb::Fence || may_write || !holds || outcome.exit != Exit::Unknown {
+            break;
+        }
+        outcome = call_for_order(runtime, image, order, verb).await;
+    }
+    outcome
+}
+
+/// Calls the verb that applies the order. Sets the acknowledgement rule before a promotion.
+async fn call_for_order(
+    runtime: &Rc<Runtime>,
+    image: &Image,
+    order: &Order,
+    verb: Verb,
+) -> Outcome {
+    let params = match order {
+        Order::Lead { term, acks } => {
+            let from = names(runtime, acks);
+            let rule = json!({ "epoch": term, "needed": acks.needed, "from": from });
+            if verb == Verb::Acks {
+                rule
+            } else {
+                if verb == Verb::Promote && image.has(Verb::Acks) {
+                    let outcome = call_under(runtime, order, Verb::Acks, &rule).await;
+                    if outcome.exit != Exit::Done {
+                        return outcome;
+                    }
+                }
+                json!({ "epoch": term })
+            }
+        }
+        Order::Follow { rebuild, .. } if verb == Verb::Follow => json!({ "mayDiscard": rebuild }),
+        _ => json!({}),
+    };
+    call_under(runtime, order, verb, &params).await
+}
+
+fn names(runtime: &Runtime, acks: &Acks) -> Vec<String> {
+    let state = runtime.state.borrow();
+    let known = state.electorate(&runtime.member.id).into_iter();
+    known
+        .filter(|(id, _)| acks.from.contains(id))
+        .map(|(_, member)| member.id.clone())
+        .collect()
+}
+
+/// Calls a verb and cancels it when the order is superseded.
+async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value) -> Outcome {
+    let mut call = Call::own(verb, &runtime.session_name(), 1, CallReason::Restart);
+    call.params = params.as_object().cloned().unwrap_or_default();
+    let called = runtime.call(&call);
+    tokio::pin!(called);
+    tokio::select! {
+        outcome = &mut called => outcome,
+        () = superseded(runtime, order) => {
+            runtime.lanes.cancel(Lane::Election);
+            called.await
+        }
+    }
+}
+
+/// Resolves when the order is superseded. Adds a grace period if only the acknowledgement rule has
+/// changed.
+async fn superseded(runtime: &Runtime, order: &Order) {
+    runtime.order_changed(Some(order)).await;
+    let term = |order: &Order| match order {
+        Order::Lead { term, .. } => Some(*term),
+        _ => None,
+    };
+    let still_leads = || {
+        let now = runtime.state.borrow().election.clone();
+        now.filter(|now| term(now).is_some() && term(now) == term(order))
+    };
+    let deposed = async {
+        while let Some(now) = still_leads() {
+            runtime.order_changed(Some(&now)).await;
+        }
+    };
+    let _ = tokio::time::timeout(ACKS_GRACE, deposed).await;
+}
+
+/// Calls `pre-stop` in advance during a planned link switchover. The leader accepts writes until it
+/// is stopped.
+async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
+    let is_planned = runtime
+        .state
+        .borrow()
+        .link_view()
+        .is_some_and(|it| it.link.serves && !it.link.role.takes_writes());
+    if is_planned && matches!(order, Order::Lead { .. }) && image.has(Verb::PreStop) {
+        let call = Call::own(Verb::PreStop, "link", 1, CallReason::Restart);
+        tokio::select! {
+            _ = runtime.call(&call) => {}
+            () = runtime.order_changed(Some(order)) => {}
+        }
+    }
+}
+
+/// Stops the engine. The lifecycle restarts it immediately in the fenced state.
+async fn stop(runtime: &Runtime) -> Result<(), String> {
+    let mut changed = runtime.changed.subscribe();
+    // A requested start cannot be cancelled, so wait for its result.
+    while runtime.supervisor.is_starting() {
+        changed.changed().await.map_err(|error| error.to_string())?;
+    }
+    let starts = runtime.state.borrow().engine.starts;
+    runtime.update(|state| state.engine.restart_reason = state.engine.running.map(|_| DEPOSED));
+    while {
+        let engine = &runtime.state.borrow().engine;
+        engine.running.is_some() && engine.starts == starts
+    } {
+        changed.changed().await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}

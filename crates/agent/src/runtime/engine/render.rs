@@ -1,0 +1,158 @@
+//! Writes the files that the `render` verb returned.
+//!
+//! Invariants: files must be below `/run/db`, or on a volume if the engine owns them. Secrets are
+//! substituted only into files on tmpfs. Files are replaced atomically.
+
+use std::io;
+use std::path::{Component, Path};
+
+use backlot_standard::layout;
+use backlot_standard::manifest::Manifest;
+use backlot_standard::result::{FileOwner, RenderOutput, RenderedFile};
+
+use crate::paths::Paths;
+use crate::runtime::disk;
+use crate::runtime::verb::secrets;
+
+const PLACEHOLDER: &str = "${secret:";
+
+/// Why the output of `render` cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum RenderError {
+    /// The output has no `argv`.
+    #[error("render returned no argv; its first element must be the engine's executable")]
+    NoArgv,
+    /// A file is outside the allowed directories.
+    #[error("render returned the file `{path}`, which is not \
+             below /run/db{}", if *.volumes { " or on a volume" } else { "; files on a volume \
+             need `owner: engine`" })]
+    ForbiddenPath {
+        /// The path.
+        path: String,
+        /// Whether volumes would be allowed.
+        volumes: bool,
+    },
+    /// A file whose fields contradict each other or do not parse.
+    #[error("render returned the file `{path}`: {problem}")]
+    File {
+        /// The path.
+        path: String,
+        /// Description of the problem.
+        problem: String,
+    },
+}
+
+/// Writes all rendered files. Errors never include file contents.
+///
+/// # Errors
+///
+/// Fails if `argv` is empty, or a file has a forbidden path, is invalid or cannot be written.
+pub fn write_files(
+    output: &RenderOutput,
+    scratch: &Path,
+    paths: &Paths,
+    manifest: &Manifest,
+) -> Result<(), RenderError> {
+    if output.argv.is_empty() {
+        return Err(RenderError::NoArgv);
+    }
+    for file in &output.files {
+        write_file(file, scratch, paths, manifest)?;
+    }
+    Ok(())
+}
+
+fn write_file(
+    file: &RenderedFile,
+    scratch: &Path,
+    paths: &Paths,
+    manifest: &Manifest,
+) -> Result<(), RenderError> {
+    let invalid = |problem: String| RenderError::File {
+        path: file.path.clone(),
+        problem,
+    };
+    let failed = |error: io::Error| invalid(error.to_string());
+    let target = paths.at(&file.path);
+    let plain = target
+        .components()
+        .all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
+    let in_memory = target.starts_with(paths.run()) && !target.starts_with(paths.session());
+    let on_volume = manifest.volumes.iter().any(|volume| {
+        let root = paths.at(&volume.path);
+        target.starts_with(&root) && !target.starts_with(root.join(layout::STATE_DIR))
+    });
+    let is_engine_owned = file.owner == FileOwner::Engine;
+    if !plain || !(in_memory || is_engine_owned && on_volume) {
+        return Err(RenderError::ForbiddenPath {
+            path: file.path.clone(),
+            volumes: is_engine_owned,
+        });
+    }
+    let content = match (&file.content, &file.from) {
+        (Some(content), None) => content.clone().into_bytes(),
+        (None, Some(from)) => {
+            let relative = Path::new(from)
+                .components()
+                .all(|part| matches!(part, Component::Normal(_)));
+            if !relative {
+                return Err(invalid(format!(
+                    "`from: {from}` must be a path relative to $DB_SCRATCH"
+                )));
+            }
+            std::fs::read(scratch.join(from)).map_err(failed)?
+        }
+        (Some(_), Some(_)) | (None, None) => {
+            return Err(invalid("needs one of `content` and `from`".to_owned()));
+        }
+    };
+    let content = match String::from_utf8(content) {
+        Ok(text) if text.contains(PLACEHOLDER) && !in_memory => {
+            return Err(invalid(
+                "has a secret's placeholder, but secrets are written below /run/db only".to_owned(),
+            ));
+        }
+        Ok(text) => substitute_secrets(&text, &paths.secrets())
+            .map_err(invalid)?
+            .into_bytes(),
+        Err(binary) => binary.into_bytes(),
+    };
+    let mode = u32::from_str_radix(&file.mode, 8)
+        .ok()
+        .filter(|mode| *mode <= 0o777);
+    let mode =
+        mode.ok_or_else(|| invalid(format!("mode `{}` is not octal, e.g. 0600", file.mode)))?;
+    if let Some(directory) = target.parent() {
+        std::fs::create_dir_all(directory).map_err(failed)?;
+    }
+    disk::replace_volatile(&target, &content, mode).map_err(failed)
+}
+
+/// Substitutes secret placeholders. Errors name the secret but never contain its value.
+fn substitute_secrets(text: &str, directory: &Path) -> Result<String, String> {
+    let mut filled = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(start) = rest.find(PLACEHOLDER) {
+        let (before, after) = rest.split_at(start);
+        let after = &after[PLACEHOLDER.len()..];
+        let Some(end) = after.find('}') else {
+            return Err(format!("`{PLACEHOLDER}` is not closed by `}}`"));
+        };
+        let name = &after[..end];
+        let valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        if !valid {
+            return Err(format!("`{name}` is not a valid secret name"));
+        }
+        let value = secrets::current(directory, name)
+            .map_err(|error| format!("the secret `{name}` cannot be read: {error}"))?;
+        filled.push_str(before);
+        filled.push_str(&value);
+        rest = &after[end + 1..];
+    }
+    filled.push_str(rest);
+    Ok(filled)
+}
+
+#[cfg(test)]
+#[path = "render_tests.rs"]
+mod tests;

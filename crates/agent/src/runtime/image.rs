@@ -1,0 +1,156 @@
+//! The image's manifest and verbs, which cannot change while the container runs.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+
+use backlot_standard::manifest::Manifest;
+use backlot_standard::verb::Verb;
+use nix::libc::{ELOOP, O_NOFOLLOW, O_NONBLOCK};
+
+use crate::paths::Paths;
+
+/// Maximum size of the manifest.
+const MANIFEST_BYTES: u64 = 1 << 20;
+
+/// An image with a valid manifest.
+#[derive(Clone, Debug)]
+pub struct Image {
+    /// The manifest.
+    pub manifest: Manifest,
+    /// Verbs for which the image has an executable.
+    pub verbs: BTreeSet<Verb>,
+}
+
+impl Image {
+    /// Whether the image supports this verb.
+    pub fn has(&self, verb: Verb) -> bool {
+        self.verbs.contains(&verb)
+    }
+}
+
+/// Reads the manifest without validating it. The image is untrusted and errors are widely visible,
+/// so errors omit the file's content. Symlinks are not followed, as they could point to a secret.
+///
+/// # Errors
+///
+/// Fails if the manifest is unreadable, not a regular file, too large or cannot be parsed.
+pub fn read_manifest(paths: &Paths) -> Result<Manifest, String> {
+    let path = paths.manifest();
+    let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let mut options = File::options();
+    let options = options.read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK);
+    let file = options
+        .open(&path)
+        .map_err(|error| match error.raw_os_error() {
+            Some(ELOOP) => failed(&"is a link; the manifest must be a file"),
+            _ => failed(&error),
+        })?;
+    let metadata = file.metadata().map_err(|error| failed(&error))?;
+    if !metadata.is_file() || metadata.len() > MANIFEST_BYTES {
+        return Err(failed(&format!(
+            "must be a file of at most {MANIFEST_BYTES} bytes"
+        )));
+    }
+    let text = std::io::read_to_string(file).map_err(|error| failed(&error))?;
+    serde_norway::from_str(&text).map_err(|error| failed(&without_content(&error.to_string())))
+}
+
+/// Removes the offending value from a parser error. Keeps the field, expected type and position.
+fn without_content(error: &str) -> String {
+    match (error.split_once(": "), error.rsplit_once(", expected ")) {
+        (Some((field, _)), Some((_, expected))) => format!("{field}: expected {expected}"),
+        _ => error.to_owned(),
+    }
+}
+
+/// The verbs that the image has, in the order of the standard.
+pub fn read_verbs(paths: &Paths) -> BTreeSet<Verb> {
+    Verb::ALL
+        .iter()
+        .copied()
+        .filter(|verb| paths.verb(*verb).is_file())
+        .collect()
+}
+
+/// Reads and validates the image.
+///
+/// # Errors
+///
+/// Fails if the manifest cannot be read or violates the standard.
+pub fn load(paths: &Paths) -> Result<Image, String> {
+    let manifest = read_manifest(paths)?;
+    let errors: Vec<String> = manifest.check().iter().map(ToString::to_string).collect();
+    if errors.is_empty() {
+        Ok(Image {
+            manifest,
+            verbs: read_verbs(paths),
+        })
+    } else {
+        Err(format!(
+            "{}: {}",
+            paths.manifest().display(),
+            errors.join("; ")
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CANARY: &str = "canary: 7, expected 8";
+
+    /// The error of a manifest that is the fixture's with a change.
+    fn error_of(from: &str, to: &str) -> String {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::below(root.path().to_owned());
+        let text = include_str!("../../tests/fixtures/image/manifest.yaml");
+        assert!(text.contains(from));
+        std::fs::create_dir(root.path().join("db")).unwrap();
+        std::fs::write(paths.manifest(), text.replace(from, to)).unwrap();
+        read_manifest(&paths).unwrap_err()
+    }
+
+    #[test]
+    fn parse_errors_contain_the_position_but_no_content() {
+        let canary = format!("{CANARY:?}");
+        let cases = [
+            (
+                "port: 7000",
+                format!("port: {canary}"),
+                "ports[0].port: expected u16 at line 5",
+            ),
+            (
+                "type: string",
+                format!("type: {canary}"),
+                "config.greeting.type: expected one of",
+            ),
+            ("version: 1.0.0\n", String::new(), "missing field `version`"),
+            (
+                "standard: \"0.1\"\n",
+                format!("{canary}\n---\n"),
+                "expected struct Manifest",
+            ),
+        ];
+        for (from, to, expected) in cases {
+            let error = error_of(from, &to);
+            assert!(error.contains(expected), "{error}");
+            assert!(!error.contains("canary"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_that_is_a_link_is_not_followed() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::below(root.path().to_owned());
+        std::fs::create_dir(root.path().join("db")).unwrap();
+        std::fs::write(root.path().join("key"), CANARY).unwrap();
+        std::os::unix::fs::symlink(root.path().join("key"), paths.manifest()).unwrap();
+        assert!(
+            read_manifest(&paths)
+                .unwrap_err()
+                .ends_with("must be a file")
+        );
+    }
+}

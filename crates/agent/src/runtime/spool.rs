@@ -1,0 +1,262 @@
+//! The spool: a directory in which the engine keeps log segments until a mover has archived them
+//! (SPEC §5.6).
+//!
+//! Invariants: the spool is created only before an engine start, so it covers every write of that
+//! run. The agent deletes a segment only after it was archived, or if archiving is disabled.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use backlot_standard::backup::{LogState, LogStatus, LogTail, is_segment_name};
+use serde::{Deserialize, Serialize};
+
+use crate::log;
+use crate::runtime::state::State;
+use crate::runtime::{Runtime, disk};
+
+/// The agent's own file in the spool.
+const RECORD: &str = ".backlot.json";
+/// Exists while the image has not spooled a finished segment.
+const INCOMPLETE: &str = "/run/db/spool-incomplete";
+/// Age of the last confirmation at which archiving counts as behind. A mover confirms every minute,
+/// so this allows three misses.
+const BEHIND_SECONDS: i64 = 240;
+const INTERVAL: Duration = Duration::from_secs(10);
+/// How long a terminating agent waits for the archiver.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the agent keeps running after that timeout, so that the operator can read the failure.
+const REPORT_TIME: Duration = Duration::from_secs(5);
+/// How long a request for the log's tail is held open.
+const LONG_POLL: Duration = Duration::from_secs(20);
+/// Maximum number of segments in one listing.
+const MAX_LISTED: usize = 4096;
+
+/// Archiving progress. Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    since: i64,
+    stored_until: Option<i64>,
+}
+
+impl Record {
+    fn status(self, now: i64) -> LogStatus {
+        let state = match self.stored_until {
+            None => LogState::New,
+            Some(until) if now - until > BEHIND_SECONDS => LogState::Behind(until),
+            Some(_) => LogState::Current,
+        };
+        let since = self.since;
+        LogStatus { since, state }
+    }
+}
+
+/// Path of the member's spool, which may not exist yet.
+pub fn directory(runtime: &Runtime) -> Option<PathBuf> {
+    let path = runtime
+        .image
+        .as_ref()
+        .ok()?
+        .manifest
+        .backup
+        .as_ref()?
+        .spool
+        .as_ref()?;
+    let is_own = runtime.is_volume && runtime.state.borrow().volume.is_own();
+    is_own.then(|| runtime.settings.paths.at(path))
+}
+
+/// Whether log archiving is enabled; `None` without a view.
+fn is_enabled(state: &State) -> Option<bool> {
+    Some(state.view.as_ref()?.view.log_archive)
+}
+
+/// The settings that need a restart. Includes log archiving if the engine started without a spool.
+pub fn pending_restart(state: &State) -> Vec<String> {
+    let lacks = state.is_running() && is_enabled(state) == Some(true) && !state.session.spools;
+    let settings = state.session.pending_restart.iter().cloned();
+    settings
+        .chain(lacks.then(|| "backup.logArchive".to_owned()))
+        .collect()
+}
+
+/// Creates the spool before an engine start if archiving is enabled, and returns whether it is
+/// enabled. A failure, as on a full volume, neither blocks the start nor requests a restart. The
+/// member then reports no spool.
+pub async fn make(runtime: &Runtime) -> bool {
+    let is_enabled = is_enabled(&runtime.state.borrow()) == Some(true);
+    let Some(directory) = directory(runtime).filter(|_| is_enabled) else {
+        return is_enabled;
+    };
+    let make = move || {
+        if !directory.join(RECORD).exists() {
+            std::fs::create_dir_all(&directory)?;
+            let (since, stored_until) = (log::unix_seconds(), None);
+            write(
+                &directory,
+                Record {
+                    since,
+                    stored_until,
+                },
+            )?;
+        }
+        Ok(())
+    };
+    if let Err(error) = disk::run_blocking(make).await {
+        log::event(
+            log::Level::Error,
+            "cannot create the log spool",
+            &[("error", &error)],
+        );
+    }
+    refresh_status(runtime).await;
+    true
+}
+
+/// Resets the archiving progress before the data is replaced, which leaves a gap in the log. The
+/// next start creates a new record and keeps the existing segments.
+pub async fn interrupt(runtime: &Runtime) {
+    if let Some(directory) = directory(runtime) {
+        // The file usually does not exist.
+        let _ = disk::run_blocking(move || std::fs::remove_file(directory.join(RECORD))).await;
+    }
+}
+
+/// Periodically updates the archiving status, and deletes the spool if archiving is disabled.
+pub async fn run(runtime: Rc<Runtime>) {
+    while let Some(directory) = directory(&runtime) {
+        if is_enabled(&runtime.state.borrow()) == Some(false) {
+            if runtime.state.borrow().session.spools {
+                runtime.update_session(|session| session.spools = false);
+            }
+            // The spool rarely exists. Delete the record first: a partly deleted spool has gaps.
+            let remove = move || {
+                let _ = std::fs::remove_file(directory.join(RECORD));
+                std::fs::remove_dir_all(directory)
+            };
+            let _ = disk::run_blocking(remove).await;
+        }
+        refresh_status(&runtime).await;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn refresh_status(runtime: &Runtime) {
+    let Some(directory) = directory(runtime) else {
+        return;
+    };
+    let record = disk::run_blocking(move || read(&directory)).await.ok();
+    let status = record.map(|record| record.status(log::unix_seconds()));
+    if runtime.state.borrow().log != status {
+        runtime.update(|state| state.log = status);
+    }
+}
+
+/// Records a mover's confirmation that all writes up to `until` (Unix seconds) are archived.
+///
+/// # Errors
+///
+/// Fails if the spool's record cannot be read or written.
+pub async fn confirm(runtime: &Runtime, directory: PathBuf, until: i64) -> io::Result<()> {
+    let note = move || {
+        let (record, stored_until) = (read(&directory)?, Some(until));
+        write(
+            &directory,
+            Record {
+                stored_until,
+                ..record
+            },
+        )
+    };
+    disk::run_blocking(note).await?;
+    refresh_status(runtime).await;
+    Ok(())
+}
+
+/// Returns the tail of the log as soon as the exit waits for the archiver, or `None` after
+/// [`LONG_POLL`].
+pub async fn wait_for_tail(runtime: &Runtime) -> Option<LogTail> {
+    let _ = tokio::time::timeout(LONG_POLL, runtime.until(|state| state.log_tail.is_some())).await;
+    runtime.state.borrow().log_tail
+}
+
+/// Waits until the archiver has the segments that the engine's shutdown wrote.
+///
+/// A leader cannot know whether another member outlives it, so it waits if an archiver has ever
+/// served it. It has already resigned. A follower waits only if the archiver has reported that the
+/// whole cluster is stopping.
+pub async fn wait_until_drained(runtime: &Runtime) {
+    let is_spooled = !runtime.settings.paths.at(INCOMPLETE).exists();
+    runtime.update(|state| {
+        let has_archiver = state.log.is_some_and(|log| log.state != LogState::New);
+        let is_stopping =
+            state.log.is_some() && state.archive.as_ref().is_some_and(|it| it.draining);
+        if is_stopping || has_archiver && state.led_until.is_some() {
+            let exit = state.engine.last_exit.as_ref();
+            let is_clean =
+                exit.is_some_and(|exit| exit.code == Some(0)) && !state.engine.was_forced;
+            let complete_until = state.led_until.filter(|_| is_clean && is_spooled);
+            state.log_tail = Some(LogTail { complete_until });
+        }
+    });
+    let drained = runtime.until(|state| state.log_tail.is_none());
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        log::event(
+            log::Level::Error,
+            "the archiver did not confirm the last log segments",
+            &[],
+        );
+        // A follower has no writes that the leader's segments lack.
+        if runtime.state.borrow().led_until.is_none() {
+            return;
+        }
+        runtime.update(|state| state.archive.get_or_insert_default().drain_failed = true);
+        tokio::time::sleep(REPORT_TIME).await;
+    }
+}
+
+/// Names of the oldest segments, in order.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be read.
+pub fn segments(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = vec![];
+    for entry in std::fs::read_dir(directory)? {
+        let name = entry?.file_name().into_string();
+        names.extend(name.ok().filter(|name| is_segment_name(name)));
+    }
+    names.sort();
+    names.truncate(MAX_LISTED);
+    Ok(names)
+}
+
+fn read(directory: &Path) -> io::Result<Record> {
+    disk::read_json(&directory.join(RECORD)).ok_or(io::ErrorKind::NotFound.into())
+}
+
+fn write(directory: &Path, record: Record) -> io::Result<()> {
+    disk::replace(&directory.join(RECORD), &serde_json::to_vec(&record)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archiving_is_behind_after_minutes_without_confirmation() {
+        let state = |stored_until, now| {
+            Record {
+                since: 5,
+                stored_until,
+            }
+            .status(now)
+            .state
+        };
+        assert_eq!(state(None, 9000), LogState::New);
+        assert_eq!(state(Some(100), 340), LogState::Current);
+        assert_eq!(state(Some(100), 341), LogState::Behind(100));
+    }
+}

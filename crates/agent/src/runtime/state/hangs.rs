@@ -1,0 +1,113 @@
+//! Runtime state for busy engines, stuck engines and stalled volumes.
+
+use std::time::Duration;
+
+use backlot_standard::manifest::Manifest;
+use backlot_standard::request::{Member, MemberState};
+use backlot_standard::result::{ClusterHealth, HealthOutput, ProcessHealth};
+use backlot_standard::status::Blocked;
+
+use super::{State, fresh};
+
+const DEFAULT_HANG_TIMEOUT_SECONDS: u32 = 30;
+/// How long an engine may need to notice a killed peer and to elect a leader.
+const TAKEOVER: Duration = Duration::from_secs(30);
+
+/// Why a poll did not find a serving engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    /// The engine did not answer, but its threads are working.
+    Busy,
+    /// `health` reported `stuck`.
+    Stuck,
+    /// `health` failed or timed out, and the engine is idle.
+    Silent,
+}
+
+impl State {
+    /// How long a volume or the engine may hang before other members take over.
+    pub fn hang_timeout(&self) -> Duration {
+        let configured = self
+            .view
+            .as_ref()
+            .and_then(|held| held.view.hang_timeout_seconds);
+        Duration::from_secs(configured.unwrap_or(DEFAULT_HANG_TIMEOUT_SECONDS).into())
+    }
+
+    /// Whether members have a CPU limit.
+    pub fn has_cpu_limit(&self) -> bool {
+        let mut components = self
+            .view
+            .iter()
+            .flat_map(|held| held.view.components.values());
+        components.any(|it| it.resources.cpu_millis > 0)
+    }
+
+    /// The other joined members of this member's group.
+    pub fn group_peers(&self, member: &str) -> Vec<Member> {
+        let (Some(held), (Some(own), _)) = (&self.view, self.own(member)) else {
+            return vec![];
+        };
+        let is_peer = |other: &&Member| {
+            other.id != own.id
+                && other.state == MemberState::Joined
+                && (&other.component, other.shard) == (&own.component, own.shard)
+        };
+        held.view.members.iter().filter(is_peer).cloned().collect()
+    }
+
+    /// Whether this member could replace a hanging one. Readiness is no criterion: a follower of a
+    /// hanging leader may not be ready.
+    pub fn can_take_over(&self) -> bool {
+        self.is_running()
+            && self.stalled_volumes.is_empty()
+            && (self.engine.symptom.is_none() || self.is_busy())
+    }
+
+    /// Whether the engine may be replacing a hanging peer now. Only a poll shows the result of its
+    /// election.
+    pub fn is_taking_over(&self) -> bool {
+        let agreed_at = self.engine.takeover_agreed_at;
+        // Frequent polls must not shorten the time after which an engine counts as hung.
+        self.engine.hung_polls == 0 && agreed_at.is_some_and(|at| at.elapsed() < TAKEOVER)
+    }
+
+    /// Whether the engine was too busy to answer the last poll.
+    pub fn is_busy(&self) -> bool {
+        matches!(self.engine.symptom, Some((Symptom::Busy, _)))
+    }
+
+    /// Describes the first stalled volume.
+    pub fn volume_stall(&self) -> Option<Blocked> {
+        self.stalled_volumes.first().map(|volume| Blocked {
+            reason: "VolumeStalled".to_owned(),
+            message: format!(
+                "volume {volume} does not complete writes. Check the node and its storage"
+            ),
+        })
+    }
+
+    /// The last answer of `health`, corrected by the agent's own observations.
+    pub fn reported_health(&self, manifest: &Manifest) -> Option<HealthOutput> {
+        let answer = fresh(self.health.as_ref(), manifest);
+        if let Some(stall) = self.volume_stall().filter(|_| self.is_running()) {
+            return Some(HealthOutput {
+                process: answer.map_or(ProcessHealth::Hung, |it| it.process),
+                ready: false,
+                cluster: ClusterHealth::Unknown,
+                reasons: vec![stall.reason],
+                message: stall.message,
+                stuck_seconds: None,
+            });
+        }
+        let mut health = answer?.clone();
+        if self.is_busy() && self.is_running() {
+            if !self.is_degraded() {
+                health.cluster = ClusterHealth::Degraded;
+            }
+            health.reasons.push("Overloaded".to_owned());
+            "the engine is too busy to answer health checks. Reduce the load or raise spec.resources".clone_into(&mut health.message);
+        }
+        Some(health)
+    }
+}

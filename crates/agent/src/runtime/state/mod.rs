@@ -1,0 +1,494 @@
+//! The runtime's shared state. [`crate::runtime::Runtime::update`] modifies the state and wakes all
+//! tasks that watch it.
+
+mod hangs;
+mod link;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use backlot_election::{Input, MemberId, Order as ElectionOrder, Register};
+use backlot_member::back_off;
+use backlot_member::config::Listeners;
+use backlot_member::config::{self, Values};
+use backlot_member::election::{self, Lead};
+use backlot_member::last_good::LastGood;
+use backlot_member::lifecycle::Order;
+use backlot_member::volume::Volume;
+use backlot_standard::accounts::AppliedAccounts;
+use backlot_standard::backup::LogStatus;
+use backlot_standard::block_reason::BlockReason;
+use backlot_standard::manifest::{DurabilityLevel, Manifest};
+use backlot_standard::request::{Member, VolumeHistory};
+use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, RoleOutput};
+use backlot_standard::rotation::AppliedRotation;
+use backlot_standard::status::{Blocked, ElectionStatus, EngineExit, EnginePhase};
+use backlot_standard::tls::AppliedTls;
+use backlot_standard::verb::Verb;
+use backlot_standard::view::GroupView;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::Running;
+use crate::runtime::image::Image;
+use crate::runtime::verb::warnings::Warnings;
+use crate::runtime::view::VerifiedView;
+pub use hangs::Symptom;
+pub use link::{LinkInputs, LinkResult, LinkState, SEEDED};
+
+/// Stop reason: the engine must give up its role. Does not count as a crash.
+pub const DEPOSED: &str = "the engine must give up its role";
+
+/// How long after its latest order an election has priority over other work.
+const ELECTION: Duration = Duration::from_secs(10);
+
+/// Time after an order during which a follow-up order is likely.
+const NEXT_ORDER: Duration = Duration::from_millis(500);
+
+/// File in the state directory that stores [`State::last_good`].
+pub const LAST_GOOD: &str = "settings.json";
+
+/// File in the state directory that stores [`State::copied_in`].
+pub const COPIED_IN: &str = "copied-in.json";
+
+/// All mutable state of the runtime.
+#[derive(Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, not states"
+)]
+pub struct State {
+    /// The current cluster view.
+    pub view: Option<VerifiedView>,
+    /// Whether the current view has yet to be written to the volume.
+    pub view_unsaved: bool,
+    /// The highest operator epoch seen.
+    pub seen_epoch: u64,
+    /// The role that the election has ordered. `None` if the agents hold no elections.
+    pub election: Option<ElectionOrder>,
+    /// When the election's order last changed.
+    pub ordered_at: Option<Instant>,
+    /// When a verb that sets the engine's role last returned.
+    pub role_set_at: Option<Instant>,
+    /// The term, leader and voters that the members last agreed on.
+    pub register: Option<Register>,
+    /// How full the volumes are, by name.
+    pub usage: BTreeMap<String, Usage>,
+    /// Volumes whose write probe is overdue, by name.
+    pub stalled_volumes: BTreeSet<String>,
+    /// A pending request to lead without an election, in a term after this one.
+    pub force_after_term: Option<u64>,
+    /// Memory limit in bytes after an in-place resize, capped at the desired size; 0 if not
+    /// resized.
+    pub raised_memory: u64,
+    /// The archiver's latest report.
+    pub archive: Option<backlot_standard::backup::ArchiveReport>,
+    /// Unix seconds at which the container was terminated, if this member was the leader then.
+    pub led_until: Option<i64>,
+    /// Set while the exit waits for the archiver.
+    pub log_tail: Option<backlot_standard::backup::LogTail>,
+    /// Status of the log spool, if there is a spool.
+    pub log: Option<LogStatus>,
+    /// Whether other members still consider this member the leader.
+    pub leads: bool,
+    /// A pending switchover or recovery request for the election.
+    pub request: Option<Input>,
+    /// Whether a switchover or recovery request is in progress.
+    pub requested: bool,
+    /// The durability that this member guarantees as the leader.
+    pub promises: Option<DurabilityLevel>,
+    /// Term of the leader from which the data was cloned.
+    pub copied_in: Option<u64>,
+    /// The link.
+    pub link: LinkState,
+    /// The volume.
+    pub volume: Volume,
+    /// Cached marker files of the volume.
+    pub history: VolumeHistory,
+    /// The engine.
+    pub engine: Engine,
+    /// The result of `prepare` since the engine last exited.
+    pub data: Option<DataState>,
+    /// The latest result of `prepare`, for the status.
+    pub reported_data: Option<DataState>,
+    /// The latest output of `role`.
+    pub role: Option<Observed<RoleOutput>>,
+    /// The latest output of `health`.
+    pub health: Option<Observed<HealthOutput>>,
+    /// Why the last `render` or `reconfigure` failed.
+    pub config_error: Option<String>,
+    /// The last known good settings and any rejected settings.
+    pub last_good: LastGood,
+    /// Why the lifecycle is blocked.
+    pub blocked: Option<Blocked>,
+    /// Why the election lets this member neither lead nor follow.
+    pub election_blocked: Option<Blocked>,
+    /// Pending lifecycle orders, oldest first.
+    pub orders: VecDeque<PendingOrder>,
+    /// Why `post-start` rejected the data as foreign.
+    pub rejected: Option<String>,
+    /// Whether the engine must stay stopped.
+    pub held: bool,
+    /// Whether the container is terminating.
+    pub terminating: bool,
+    /// Whether another container holds the volume lock.
+    pub volume_in_use: bool,
+    /// Whether the supervisor is unresponsive.
+    pub supervisor_silent: bool,
+    /// State of the current engine run.
+    pub session: Session,
+    /// End of the lifecycle's current backoff.
+    pub pause_until: Option<Instant>,
+    /// Consecutive failed lifecycle steps.
+    pub failures: u32,
+    /// Warnings from the image's verbs.
+    pub warnings: Warnings,
+    /// Counters for the metrics.
+    pub counters: Counters,
+}
+
+/// A verb's output with the time of its arrival.
+#[derive(Clone, Debug)]
+pub struct Observed<T> {
+    /// The output.
+    pub value: T,
+    /// When the output was received.
+    pub at: Instant,
+}
+
+impl<T> Observed<T> {
+    /// Wraps an output that was just received.
+    pub fn now(value: T) -> Option<Self> {
+        Some(Self {
+            value,
+            at: Instant::now(),
+        })
+    }
+}
+
+/// The engine's process as the runtime sees it.
+#[derive(Debug, Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, not states"
+)]
+pub struct Engine {
+    /// The running process, if any.
+    pub running: Option<Running>,
+    /// When this runtime first observed the process.
+    pub since: Option<Instant>,
+    /// A graceful stop is under way.
+    pub stopping: bool,
+    /// Whether the last stop needed more than its first signal.
+    pub was_forced: bool,
+    /// Whether a verb that precedes the start is running.
+    pub preparing: bool,
+    /// Whether the engine crashed and has not been restarted yet.
+    pub crashed: bool,
+    /// Why the engine must be restarted.
+    pub restart_reason: Option<&'static str>,
+    /// Consecutive polls that reported `hung`.
+    pub hung_polls: u32,
+    /// When the first of the consecutive `hung` reports arrived.
+    pub hung_since: Option<Instant>,
+    /// What all recent polls have found, and since when.
+    pub symptom: Option<(Symptom, Instant)>,
+    /// When this member last agreed to take over from a hanging peer.
+    pub takeover_agreed_at: Option<Instant>,
+    /// Consecutive failed polls.
+    pub silent_polls: u32,
+    /// Polls in a row in which a follower was not ready.
+    pub unready_polls: u32,
+    /// A handover waits for this member's position, so the next poll skips `health`.
+    pub position_requested: bool,
+    /// Consecutive unplanned exits.
+    pub crashes: u32,
+    /// Consecutive starts that failed with one of `startup.corruptionMessages`.
+    pub corrupt_starts: u32,
+    /// Number of engine starts in this container.
+    pub starts: u32,
+    /// Unix seconds of the last start.
+    pub started_at: Option<i64>,
+    /// The engine's last exit.
+    pub last_exit: Option<EngineExit>,
+}
+
+/// An order of the operator that changes whether the engine runs.
+#[derive(Clone, Debug)]
+pub struct PendingOrder {
+    /// Operation id.
+    pub id: String,
+    /// The requested action.
+    pub order: Order,
+    /// Whether the engine has been stopped since the order arrived.
+    pub stopped: bool,
+}
+
+/// State of one engine run. Saved on tmpfs, so that it survives a runtime restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, not states"
+)]
+pub struct Session {
+    /// Random identifier of this run of the container.
+    pub boot_id: String,
+    /// The engine's start count.
+    pub starts: u32,
+    /// Whether the engine was started to bootstrap the cluster.
+    pub founding: bool,
+    /// Whether log archiving has been enabled since before the engine started.
+    pub spools: bool,
+    /// Whether `health` has reported `up`.
+    pub up: bool,
+    /// Whether `post-start` has succeeded.
+    pub post_started: bool,
+    /// The settings in effect.
+    pub applied: BTreeMap<String, String>,
+    /// Settings that the engine was last started or reconfigured with.
+    pub told: BTreeMap<String, String>,
+    /// Whether a `reconfigure` began without succeeding, so the engine's settings are uncertain.
+    pub reconfiguring: bool,
+    /// The raised memory limit in bytes that `reconfigure` has applied; 0 if none.
+    pub raised_memory: u64,
+    /// The listener configuration with which the engine was started.
+    pub listeners: Listeners,
+    /// The TLS configuration that `reconfigure` has confirmed.
+    pub tls: Option<AppliedTls>,
+    /// The latest result of `account`.
+    pub accounts: Option<AppliedAccounts>,
+    /// Only a restart ends the access that `account` has revoked.
+    pub accounts_need_restart: bool,
+    /// Whether a database object has changed since the accounts were applied.
+    pub are_accounts_stale: bool,
+    /// The step of a rotation that was tried last.
+    pub rotation: Option<AppliedRotation>,
+    /// The durability in effect.
+    pub durability: Option<DurabilityLevel>,
+    /// Generation of the view whose settings are in effect.
+    pub applied_generation: u64,
+    /// Keys that wait for a restart.
+    pub pending_restart: Vec<String>,
+    /// The group membership that was last sent to the engine.
+    pub members: String,
+    /// Whether the engine was promoted and not demoted since.
+    pub promoted: bool,
+    /// The leader that the engine was last configured to follow.
+    pub followed: Option<String>,
+    /// The election order that may be in effect on the engine.
+    pub under: ElectionOrder,
+    /// Whether the order in `under` has been fully applied.
+    pub is_done: bool,
+    /// The mode in which the engine may lead under that order.
+    pub lead: Lead,
+    /// Whether the engine leads in that mode. The acknowledgement rule may have changed since.
+    pub has_led: bool,
+    /// Term of a leader that the engine cannot follow with its current data.
+    pub too_far_behind: Option<u64>,
+}
+
+/// File system usage of a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Bytes used.
+    pub used: u64,
+    /// Bytes used plus bytes available to the engine.
+    pub size: u64,
+    /// Total size in bytes, which changes only when the volume is expanded.
+    pub whole: u64,
+    /// The highest mark reached, in percent: 80, 90, 95 or the auto-grow threshold.
+    pub step: Option<u8>,
+}
+
+/// Counters for the metrics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counters {
+    /// Verb calls.
+    pub verb_calls: u64,
+    /// Verb calls whose result was neither *done* nor *pending*.
+    pub verb_failures: u64,
+    /// Unplanned engine exits.
+    pub crashes: u64,
+}
+
+impl Session {
+    /// Records that the verb for an election order has succeeded.
+    pub fn finish(&mut self, verb: Verb) {
+        self.is_done = true;
+        self.has_led = matches!(verb, Verb::Promote | Verb::Acks | Verb::LinkFollow);
+        if verb == Verb::Follow {
+            // An image without the verb `clone` replaced the data just now.
+            self.too_far_behind = None;
+        } else if !self.has_led {
+            self.under = ElectionOrder::Fence;
+        }
+    }
+
+    /// Records that an election order may be in effect from now on.
+    pub fn begin(&mut self, order: &ElectionOrder, lead: Lead) {
+        self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });
+        self.lead = lead;
+        (self.under, self.is_done) = (order.clone(), false);
+    }
+}
+
+impl State {
+    /// This member's entry and its group.
+    pub fn own(&self, member: &str) -> (Option<&Member>, Option<&GroupView>) {
+        let Some(held) = &self.view else {
+            return (None, None);
+        };
+        let own = held.view.member(member);
+        (own, own.and_then(|own| held.view.group_of(own)))
+    }
+
+    /// Whether the election requires a `clone` of the leader's data before the next start.
+    pub fn needs_copy(&self, image: &Image) -> bool {
+        match &self.election {
+            Some(ElectionOrder::Follow {
+                rebuild: true,
+                term,
+                ..
+            }) => image.has(Verb::Clone) && self.copied_in != Some(*term),
+            _ => false,
+        }
+    }
+
+    /// The members of this member's group whose volumes are known.
+    pub fn electorate(&self, member: &str) -> Vec<(MemberId, &Member)> {
+        let (Some(held), (_, Some(group))) = (&self.view, self.own(member)) else {
+            return vec![];
+        };
+        election::members(&held.view, group).collect()
+    }
+
+    /// The election's result, for the member's status.
+    pub fn election_status(&self, member: &str) -> Option<ElectionStatus> {
+        let register = self.register.as_ref()?;
+        let held = self.view.as_ref()?;
+        let (_, group) = self.own(member);
+        let name = |id: MemberId| {
+            // Match by ordinal, to include members that have left or have a new volume.
+            let mut members = held.view.members.iter();
+            let is_match = |known: &&Member| {
+                known.ordinal == u32::from(id.ordinal)
+                    && held
+                        .view
+                        .group_of(known)
+                        .is_some_and(|of| Some(of) == group)
+            };
+            members.find(is_match).map(|member| member.id.clone())
+        };
+        Some(ElectionStatus {
+            term: register.term,
+            lease_milliseconds: Some(register.lease),
+            leader: name(register.leader)?,
+            voters: register.voters.iter().filter_map(name).collect(),
+        })
+    }
+
+    /// The desired settings of this member according to the view.
+    pub fn desired(&self, member: &str, manifest: &Manifest) -> Values {
+        self.view.as_ref().map_or_else(Values::new, |held| {
+            config::wanted(&held.view, member, manifest)
+        })
+    }
+
+    /// The settings that the engine should use now, and the generation of their view.
+    pub fn settings(&self, member: &str, manifest: &Manifest) -> (Values, u64) {
+        let generation = self.view.as_ref().map_or(0, |held| held.view.generation);
+        self.last_good
+            .choose(self.desired(member, manifest), generation)
+    }
+
+    /// Clears the blocked state after a successful step. `StartFailed` stays until a start
+    /// succeeds.
+    pub fn unblock(&mut self) {
+        self.blocked
+            .take_if(|blocked| blocked.reason != BlockReason::StartFailed);
+    }
+
+    /// Whether the engine is up, has completed `post-start` and is not stopping.
+    pub fn is_running(&self) -> bool {
+        self.engine.running.is_some()
+            && !self.engine.stopping
+            && self.session.up
+            && self.session.post_started
+    }
+
+    /// Whether the engine reports its cluster as unhealthy.
+    pub fn is_degraded(&self) -> bool {
+        let health = self.health.as_ref().map(|answer| answer.value.cluster);
+        health.is_some_and(|cluster| !matches!(cluster, ClusterHealth::Ok | ClusterHealth::Unknown))
+    }
+
+    /// Whether the election has issued an order recently.
+    pub fn is_electing(&self) -> bool {
+        self.ordered_at.is_some_and(|at| at.elapsed() < ELECTION)
+    }
+
+    /// Whether an election order is pending or very recent. A new leader's first order is soon
+    /// followed by a second that sets the acknowledgement rule.
+    pub fn is_changing_role(&self) -> bool {
+        let (session, order) = (&self.session, self.election.as_ref());
+        let is_due = !session.is_done
+            || order.is_some_and(|order| election::is_news(order, &session.under, self.lead()));
+        let is_new = self.ordered_at.is_some_and(|at| at.elapsed() < NEXT_ORDER);
+        is_new || self.is_electing() && is_due
+    }
+
+    /// The engine's lifecycle phase.
+    pub fn phase(&self) -> EnginePhase {
+        match (&self.engine.running, &self.engine) {
+            (_, engine) if engine.stopping => EnginePhase::Stopping,
+            (Some(_), _) if self.is_running() => EnginePhase::Running,
+            (Some(_), _) => EnginePhase::Starting,
+            (None, engine) if engine.preparing => EnginePhase::Preparing,
+            (None, _) if self.held => EnginePhase::Stopped,
+            (None, engine) if engine.crashed => EnginePhase::Crashed,
+            (None, _) => EnginePhase::Waiting,
+        }
+    }
+
+    /// Whether the engine is running and `health` has recently reported it as ready.
+    pub fn is_ready(&self, manifest: &Manifest) -> bool {
+        self.is_running()
+            && fresh(self.health.as_ref(), manifest).is_some_and(|health| health.ready)
+    }
+
+    /// The remaining backoff of the lifecycle.
+    pub fn pause(&self) -> Option<Duration> {
+        self.pause_until
+            .map(|until| until.saturating_duration_since(Instant::now()))
+            .filter(|left| !left.is_zero())
+    }
+
+    /// Delays the next attempt. The delay grows with each consecutive failure, up to 60 seconds.
+    pub fn back_off(&mut self) {
+        self.pause_until = Some(Instant::now() + back_off(self.failures));
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Resets the backoff after a change that may let the next attempt succeed.
+    pub fn reset_backoff(&mut self) {
+        self.failures = 0;
+        self.pause_until = None;
+    }
+}
+
+/// The blocked status for a failing lifecycle verb.
+pub fn verb_failed(verb: Verb, error: &str) -> Blocked {
+    Blocked {
+        reason: BlockReason::VerbFailed.to_string(),
+        message: format!("{}: {error}", verb.name()),
+    }
+}
+
+/// Returns the output unless it is older than three poll intervals.
+pub fn fresh<'a, T>(answer: Option<&'a Observed<T>>, manifest: &Manifest) -> Option<&'a T> {
+    // Allow ten extra seconds for the duration of the calls.
+    let limit = Duration::from_secs(u64::from(manifest.poll.seconds) * 3 + 10);
+    answer
+        .filter(|answer| answer.at.elapsed() <= limit)
+        .map(|answer| &answer.value)
+}

@@ -1,0 +1,147 @@
+//! Distinguishes a busy engine from a hanging one, and kills a hanging one so that other members
+//! take over.
+//!
+//! Invariant: a group's only member is killed only after it has been stuck for
+//! [`SINGLE_MEMBER_TIMEOUTS`].
+
+use std::time::{Duration, Instant};
+
+use backlot_standard::result::{HealthOutput, ProcessHealth};
+use futures::future::join_all;
+use nix::unistd::Pid;
+use tokio::task::spawn_blocking;
+
+use crate::log::{self, Level};
+use crate::process;
+use crate::protocol::ToSupervisor;
+use crate::runtime::Runtime;
+use crate::runtime::peers;
+use crate::runtime::state::Symptom;
+
+/// Where an agent answers whether its member could replace another one.
+pub const PATH: &str = "/v1/can-take-over";
+/// After this many hang timeouts without one answer, a busy engine is assumed to be in an endless
+/// loop.
+const BUSY_TIMEOUTS: u32 = 30;
+/// No other member can take over from a single one, so its work gets this many hang timeouts to
+/// finish.
+const SINGLE_MEMBER_TIMEOUTS: u32 = 10;
+/// How often the engine's threads are sampled. It is busy if at most one sample finds all of them
+/// idle.
+const SAMPLES: u32 = 6;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(40);
+
+/// Records the symptom that a poll shows, and kills the engine if that symptom has lasted too long.
+pub async fn assess(runtime: &Runtime, starts: u32, health: Option<&HealthOutput>) {
+    let symptom = match health.map(|it| it.process) {
+        Some(ProcessHealth::Hung) | None if is_working(runtime).await => Some(Symptom::Busy),
+        Some(ProcessHealth::Stuck) => Some(Symptom::Stuck),
+        Some(ProcessHealth::Up | ProcessHealth::Starting | ProcessHealth::Hung) => None,
+        None => Some(Symptom::Silent),
+    };
+    let (lasted, timeout, leads, is_single) = {
+        let mut state = runtime.state.borrow_mut();
+        if state.engine.running.is_none_or(|it| it.starts != starts) {
+            return;
+        }
+        let unchanged = state
+            .engine
+            .symptom
+            .filter(|(earlier, _)| Some(*earlier) == symptom);
+        let since =
+            unchanged.map_or_else(|| onset(health, state.hang_timeout()), |(_, since)| since);
+        state.engine.symptom = symptom.map(|symptom| (symptom, since));
+        // A starting engine may be busy or silent until the startup timeout, but waiting does not
+        // help a stuck one.
+        let is_stuck = symptom == Some(Symptom::Stuck) && !state.engine.stopping;
+        // The volume probe handles stalled volumes.
+        if !(state.is_running() || is_stuck) || !state.stalled_volumes.is_empty() {
+            return;
+        }
+        let is_single = state.group_peers(&runtime.member.id).is_empty();
+        (
+            since.elapsed(),
+            state.hang_timeout(),
+            state.leads,
+            is_single,
+        )
+    };
+    let stuck_limit = if is_single {
+        timeout * SINGLE_MEMBER_TIMEOUTS
+    } else {
+        // The rest of the timeout is for the election.
+        timeout * 9 / 10
+    };
+    let why = match symptom {
+        Some(Symptom::Stuck) if lasted >= stuck_limit => "the engine cannot serve any client",
+        _ if is_single => return,
+        Some(Symptom::Busy) if lasted >= timeout * BUSY_TIMEOUTS => {
+            "the engine is busy and has stopped responding"
+        }
+        Some(Symptom::Silent)
+            if leads && lasted >= timeout && peers_can_take_over(runtime).await =>
+        {
+            "the engine's health checks fail"
+        }
+        Some(Symptom::Stuck | Symptom::Busy | Symptom::Silent) | None => return,
+    };
+    kill_engine(runtime, why);
+}
+
+/// When a new symptom began. The image's estimate is limited, so that a single report never causes
+/// a kill.
+fn onset(health: Option<&HealthOutput>, hang_timeout: Duration) -> Instant {
+    let seconds = health.and_then(|it| it.stuck_seconds).unwrap_or(0);
+    let age = Duration::from_secs(seconds.into()).min(hang_timeout / 2);
+    Instant::now().checked_sub(age).unwrap_or_else(Instant::now)
+}
+
+async fn is_working(runtime: &Runtime) -> bool {
+    let Some(engine) = runtime.state.borrow().engine.running else {
+        return false;
+    };
+    let mut idle_samples = 0;
+    for _ in 0..SAMPLES {
+        let sample = spawn_blocking(move || process::has_active_thread(Pid::from_raw(engine.pid)));
+        idle_samples += u32::from(!sample.await.unwrap_or(true));
+        if idle_samples > 1 {
+            return false;
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+    true
+}
+
+/// Whether a majority of the group confirms that it can continue without this member.
+pub async fn peers_can_take_over(runtime: &Runtime) -> bool {
+    let members = runtime.state.borrow().group_peers(&runtime.member.id);
+    let answers = join_all(
+        members
+            .iter()
+            .map(|member| peers::confirms(runtime, member, PATH)),
+    )
+    .await;
+    answers.into_iter().filter(|confirmed| *confirmed).count() * 2 > members.len() + 1
+}
+
+/// Answers a peer's [`peers_can_take_over`]. If the engine elects its own leader, an agreement
+/// starts frequent polls.
+pub fn agree_to_take_over(runtime: &Runtime) -> bool {
+    let mut state = runtime.state.borrow_mut();
+    let agrees = state.can_take_over();
+    if agrees && state.election.is_none() && state.engine.hung_polls == 0 {
+        if !state.is_taking_over() {
+            runtime.poll_now.notify_one();
+        }
+        state.engine.takeover_agreed_at = Some(Instant::now());
+    }
+    agrees
+}
+
+/// Sends SIGKILL to all processes of the engine. One that is blocked in the kernel does not exit
+/// yet, but it never runs its own code again, so it cannot acknowledge a write.
+pub fn kill_engine(runtime: &Runtime, why: &'static str) {
+    log::event(Level::Error, "killing the engine", &[("why", &why)]);
+    runtime.update(|state| state.engine.restart_reason = state.engine.running.map(|_| why));
+    runtime.supervisor.send(ToSupervisor::KillEngine);
+}

@@ -1,0 +1,99 @@
+//! Confirms the steps of a credential rotation (SPEC §5.11).
+//!
+//! Invariant: a step is confirmed only if it would survive a crash. The member must have the step's
+//! files, and the view must be stored on its volume.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use backlot_member::back_off;
+use backlot_standard::layout;
+use backlot_standard::request::CallReason;
+use backlot_standard::rotation::{self, AppliedRotation, RotationView};
+use backlot_standard::verb::Verb;
+use serde_json::{Value, json};
+
+use crate::runtime::Runtime;
+use crate::runtime::state::fresh;
+use crate::runtime::verb::request::Call;
+use crate::runtime::verb::secrets;
+
+/// Poll interval while waiting for the kubelet to project the files.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A rotation step, with the engine state for which its confirmation is valid.
+#[derive(PartialEq)]
+struct PendingStep {
+    view: RotationView,
+    writable: bool,
+    starts: u32,
+}
+
+/// Applies each rotation step in the view until the process exits.
+pub async fn run(runtime: Rc<Runtime>) {
+    let (mut changed, mut done, mut failures) = (runtime.changed.subscribe(), None, 0);
+    loop {
+        changed.borrow_and_update();
+        let is_reported = runtime.state.borrow().session.rotation.is_some();
+        let Some(step) =
+            pending_step(&runtime).filter(|it| !is_reported || done.as_ref() != Some(it))
+        else {
+            let _ = changed.changed().await;
+            continue;
+        };
+        if !has_files(&runtime, &step.view) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        let error = call(&runtime, &step).await;
+        if pending_step(&runtime).as_ref() != Some(&step) {
+            continue;
+        }
+        let (digest, has_failed) = (step.view.digest.clone(), error.is_some());
+        runtime.update_session(|it| it.rotation = Some(AppliedRotation { digest, error }));
+        if has_failed {
+            // A failed step is usually waiting for another member.
+            tokio::time::sleep(back_off(failures).min(POLL_INTERVAL * 10)).await;
+            (done, failures) = (None, failures + 1);
+        } else {
+            (done, failures) = (Some(step), 0);
+        }
+    }
+}
+
+/// `None` when there is no step, or its verb cannot be called now.
+fn pending_step(runtime: &Runtime) -> Option<PendingStep> {
+    let state = runtime.state.borrow();
+    let view = state.view.as_ref()?.view.rotation.clone()?;
+    let can_call = state.is_running() && !state.terminating && !state.is_changing_role();
+    let role = fresh(state.role.as_ref(), &runtime.image.as_ref().ok()?.manifest);
+    Some(PendingStep {
+        writable: view.phase.is_some() && role.filter(|_| can_call)?.writable,
+        starts: state.session.starts,
+        view,
+    })
+}
+
+fn has_files(runtime: &Runtime, view: &RotationView) -> bool {
+    let folder = runtime.settings.paths.at(layout::CREDENTIALS_DIR);
+    let read = |name: &str, version: &str| std::fs::read(folder.join(name).join(version)).ok();
+    let own = rotation::digest(&runtime.ca_bundle(), &view.names, read);
+    own == view.digest && !runtime.state.borrow().view_unsaved
+}
+
+/// Calls `rotate-secret` if the step has a phase. Returns the error message on failure.
+async fn call(runtime: &Runtime, step: &PendingStep) -> Option<String> {
+    let mut call = Call::own(
+        Verb::RotateSecret,
+        &runtime.session_name(),
+        1,
+        CallReason::Config,
+    );
+    call.params.extend([
+        ("phase".to_owned(), json!(step.view.phase.as_ref()?)),
+        ("names".to_owned(), json!(step.view.names)),
+        ("writable".to_owned(), json!(step.writable)),
+    ]);
+    let error = runtime.call(&call).await.output::<Value>().err()?;
+    Some(secrets::sanitize(&error, &runtime.settings.paths.secrets()))
+}
