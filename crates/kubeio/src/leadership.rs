@@ -5,8 +5,9 @@
 //! probes the leader's address to check that it is alive *and leading*. If the probes fail for long
 //! enough, the standby acquires the Lease with a higher epoch, guarded by `resourceVersion`.
 //!
-//! Invariant: [`Leadership::epoch`] is `Some` only within [`CONFIRM_DEADLINE`] of a read of the
-//! Lease that named this replica. Two leaders therefore never overlap for longer, whatever the
+//! Invariant: [`Leadership::epoch`] is `Some` only within [`CONFIRM_DEADLINE`], plus the timeout
+//! of one attempt, of a read of the Lease that named this replica.
+//! Two leaders therefore never overlap for longer, whatever the
 //! network does. During an overlap, agents reject the older epoch once they have seen the newer.
 
 use crate::errors::describe;

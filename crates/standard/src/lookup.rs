@@ -88,6 +88,8 @@ impl Manifest {
             self.component(current)
                 .and_then(|known| known.joins.as_deref())
         })
+        // An unchecked manifest can contain a cycle.
+        .take(self.components.len() + 1)
     }
 
     /// Returns the last component of [`Self::chain`]. Two components have the same root exactly

@@ -160,7 +160,9 @@ impl Line {
             .append(true)
             .create(true)
             .open(&self.path)?;
-        if file.metadata()?.len() > MAX_BYTES || count_lines(&mut file)? >= MAX_LINES {
+        // `replace` also syncs the directory entry, which a new file needs.
+        let size = file.metadata()?.len();
+        if size == 0 || size > MAX_BYTES || count_lines(&mut file)? >= MAX_LINES {
             return disk::replace(&self.path, &self.compacted);
         }
         let mut bytes = self.bytes;

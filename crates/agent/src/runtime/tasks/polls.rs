@@ -18,6 +18,7 @@ use crate::runtime::state::{Observed, State, Symptom};
 use crate::runtime::tasks::hangs;
 use crate::runtime::verb::directory::shorten;
 use crate::runtime::verb::request::Call;
+use crate::runtime::verb::secrets;
 
 /// Initial and maximum poll interval until the engine is up.
 const STARTING_MS: (u64, u64) = (250, 1000);
@@ -151,6 +152,9 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), Strin
     }
     let mut polled = health(runtime, image).await;
     if let Ok(health) = &mut polled {
+        if !health.message.is_empty() {
+            health.message = secrets::redact(&health.message, &runtime.settings.paths.secrets());
+        }
         // Limit the size, because every line of the status watch includes the health output.
         health.message = shorten(std::mem::take(&mut health.message));
         health.reasons.truncate(REASONS);
